@@ -279,7 +279,8 @@ fn a_set_without_an_identity_is_refused() {
 }
 
 fn it_asks_for_a_checkpoint_and_guards_its_directory() {
-    let mut scene = Scene::start(Service::InMemory, 1);
+    // Without the setting `admin`, only the operator can have a checkpoint taken.
+    let mut scene = Scene::start(Service::Ported, 1);
     scene.write(1);
     assert_has(&scene.archive_once().unwrap_err(), "run `rsl checkpoint MEMBER`");
     assert_has(&refusal(&scene, &[]), "no sound base");

@@ -7,6 +7,8 @@ mod fixture;
 #[cfg(unix)]
 mod cases;
 #[cfg(unix)]
+mod operator;
+#[cfg(unix)]
 mod scene;
 #[cfg(unix)]
 mod service;
@@ -17,7 +19,7 @@ fn main() {
     #[cfg(unix)]
     let trials = {
         service::run_if_asked();
-        story::trials().into_iter().chain(cases::trials()).collect()
+        story::trials().into_iter().chain(cases::trials()).chain(operator::trials()).collect()
     };
     #[cfg(not(unix))]
     let trials = Vec::new();

@@ -1,7 +1,9 @@
 //! A set of hosts with an archive, the archiver's process, and the tool.
 
+use std::ffi::OsString;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,7 +13,7 @@ use migration::host::ports::{PortLease, lease};
 use migration::host::{Member, Template};
 use migration::tls::make_certificate;
 use serde_json::Value;
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 use test_support::until_ok;
 
 use crate::fixture::{Plan, RSL, Set, State, ours, state};
@@ -24,8 +26,42 @@ pub(crate) enum Service {
     /// A `Replicated`.
     InMemory,
     OnDisk,
-    /// A state on disk with a digest, which takes administrative commands.
+    /// A state on disk with a digest.
     Checked,
+}
+
+/// What protects the connections of a set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protection {
+    Nothing,
+    /// All share one certificate, which gives no right to administer.
+    Tls,
+    Secret,
+}
+
+impl Protection {
+    /// Makes a new certificate or secret in `dir`. Returns the template of the hosts that use it, and the
+    /// tool's variables for it.
+    pub(crate) fn apply(self, service: Service, dir: &Path) -> (Template, Vec<(&'static str, OsString)>) {
+        let template = service.template();
+        match self {
+            Protection::Nothing => (template, Vec::new()),
+            Protection::Tls => {
+                let thumbprint = make_certificate(dir).unwrap();
+                fs::set_permissions(dir.join("rsl.pem"), fs::Permissions::from_mode(0o600)).unwrap();
+                let template = template.with_tls(&thumbprint, dir);
+                (template, vec![("RSL_TLS_CERTS", dir.into()), ("RSL_TLS_THUMBPRINTS", thumbprint.into())])
+            }
+            Protection::Secret => {
+                fs::create_dir(dir).unwrap();
+                // The file is for its owner alone.
+                let (mut file, path) = NamedTempFile::new_in(dir).unwrap().keep().unwrap();
+                write!(file, "{:032x}", rsl_core::checksum(path.as_os_str().as_encoded_bytes())).unwrap();
+                let template = template.with_arguments(["--secret-file", path.to_str().unwrap()]);
+                (template, vec![("RSL_SECRET_FILE", path.into())])
+            }
+        }
+    }
 }
 
 impl Service {
@@ -52,9 +88,9 @@ impl Service {
 pub(crate) struct Scene {
     pub(crate) set: Set,
     archiver: Option<Child>,
-    template: Template,
-    /// The arguments for TLS.
-    tls: Vec<String>,
+    pub(crate) template: Template,
+    /// The tool's variables for TLS.
+    tls: Vec<(&'static str, OsString)>,
     metrics: PortLease,
     writes: u64,
     home: TempDir,
@@ -78,20 +114,13 @@ impl Drop for Scene {
 
 impl Scene {
     pub(crate) fn start(service: Service, size: usize) -> Scene {
-        Scene::start_with(service, size, 0, false)
+        Scene::start_with(service, size, 0, Protection::Nothing)
     }
 
     /// The `spares` are hosts outside of the set, which do not run yet.
-    pub(crate) fn start_with(service: Service, size: usize, spares: usize, has_tls: bool) -> Scene {
+    pub(crate) fn start_with(service: Service, size: usize, spares: usize, protection: Protection) -> Scene {
         let home = tempfile::tempdir().unwrap();
-        let mut template = service.template();
-        let mut tls = Vec::new();
-        if has_tls {
-            let certificates = home.path().join("certificates");
-            let thumbprint = make_certificate(&certificates).unwrap();
-            template = template.with_tls(&thumbprint, &certificates);
-            tls = vec!["--tls-thumbprints".to_owned(), thumbprint];
-        }
+        let (template, tls) = protection.apply(service, &home.path().join("keys"));
         let mut plan = Plan::new(size + spares, &[]);
         plan.hosts[..size].iter_mut().for_each(|host| host.members.truncate(size));
         let set = plan.start_first(size, &template);
@@ -108,10 +137,7 @@ impl Scene {
 
     fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(RSL);
-        command.current_dir(self.home.path()).args(words);
-        if words[0] == "archive" && !self.tls.is_empty() {
-            command.env("RSL_TLS_CERTS", self.path("certificates")).args(&self.tls);
-        }
+        command.current_dir(self.home.path()).args(words).envs(self.tls.clone());
         command
     }
 

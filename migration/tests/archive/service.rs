@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs};
 
-use rsl_core::replica::ByteSize;
+use rsl_core::replica::{ByteSize, StopReason};
 use rsl_core::replicated::{
     Application, Batch, DiskApplication, Member, Notes, Replicable, Replicated, Settings, Snapshot,
     StateDigest, StoreResult,
@@ -128,6 +128,11 @@ async fn answer<A: Replicable<Command = String>>(
         "changeconfig" => {
             member.set_members(Member::list(rest)?).await.map(|()| json!({ "rc": "RSLSuccess" }))?
         }
+        // The process ends with the member.
+        "exit" => {
+            member.shutdown().await;
+            json!({})
+        }
         _ => return Err("unknown command".into()),
     })
 }
@@ -154,10 +159,13 @@ async fn serve<A: Replicable<Command = String>>(member: Replicated<A>, chain: fn
         }
     });
     println!("READY");
-    eprintln!("ended: {:?}", member.ended().await);
+    let reason = member.ended().await;
+    eprintln!("ended: {reason:?}");
+    std::process::exit(if reason == Some(StopReason::Unloaded) { 0 } else { 1 });
 }
 
-/// Runs a member if the arguments are `member KIND ID DIR VERSION MEMBERS CONTROL [--joining] [TLS...]`.
+/// Runs a member if the arguments are `member KIND ID DIR VERSION MEMBERS CONTROL [TLS...] [--joining]
+/// [--admin-tls]`.
 pub(crate) fn run_if_asked() {
     let words: Vec<String> = env::args().skip(1).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -182,10 +190,14 @@ pub(crate) fn run_if_asked() {
         let tls = migration::tls::with_certificate(thumbprint, certificates).unwrap();
         settings = settings.setup(move |setup| setup.tls(tls.clone()));
     }
-    let has_digest = *kind == "checked";
-    if has_digest {
-        settings = settings.setup(|setup| setup.set("admin", "socket").unwrap());
+    if let ["--secret-file", path, ..] = options {
+        let path = (*path).to_owned();
+        settings = settings.setup(move |setup| setup.set("secret_file", &path).unwrap());
     }
+    if options.contains(&"--admin-tls") {
+        settings = settings.setup(|setup| setup.set("admin", "tls").unwrap());
+    }
+    let has_digest = *kind == "checked";
     let port = port.parse().unwrap();
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         if *kind == "memory" {
@@ -199,5 +211,4 @@ pub(crate) fn run_if_asked() {
             serve(member, |file| file.kept.0, port).await;
         }
     });
-    std::process::exit(1);
 }

@@ -9,7 +9,7 @@ use libtest_mimic::Trial;
 use migration::host::{Control, Member};
 use migration::random_requests::Random;
 
-use crate::scene::{Scene, Service};
+use crate::scene::{Protection, Scene, Service};
 
 const OPTIONS: [&str; 4] = ["--every", "3s", "--keep", "4s"];
 
@@ -81,7 +81,8 @@ fn a_lost_set_comes_back(service: Service, has_tls: bool, seed: u64) {
     faults.sort_by_cached_key(|_| draw());
     eprintln!("{service:?}, seed {seed}: {faults:?}");
 
-    let mut scene = Scene::start_with(service, 3, 1, has_tls);
+    let protection = if has_tls { Protection::Tls } else { Protection::Nothing };
+    let mut scene = Scene::start_with(service, 3, 1, protection);
     scene.write(3);
     scene.checkpoint();
     scene.start_archiver(&OPTIONS);

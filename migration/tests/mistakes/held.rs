@@ -80,7 +80,8 @@ fn a_held_set_goes_back(old: u32, is_on_disk: bool, has_backup: bool) {
         // This would take the minute of its timeout, and lack these words, if it waited for the version.
         says(set.ask(id, APPEND), false, &format!("a member has the setting max_set_version = {old}"));
     }
-    let hold = format!("the set has version {old}; max_set_version is {old} at member 1, {old} at member 2");
+    let hold =
+        format!("the set has service version {old}\nmax_set_version is {old} at member 1, {old} at member 2");
     until(|| set.rsl("member list data/4").is_ok_and(|list| list.contains(&hold)));
 
     roll(&mut set, &[1, 2, 3, 4], old);

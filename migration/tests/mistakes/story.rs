@@ -86,14 +86,34 @@ fn version_2_comes_too_early(set: &mut Set) {
         says(set.ask(id, append), false, "the command needs version 2 of the service");
         all_read(set, r#"{"a":"1"}"#);
     }
+    the_tool_shows_versions(set, [2, 2, 1], 1);
     set.restart(3, 2);
     until(|| set.ask(3, append).is_ok_and(|value| value == "2"));
+    the_tool_shows_versions(set, [2, 2, 2], 2);
     set.write(3, r#"{"Put":["b","2"]}"#);
     set.restart(3, 1);
     until(|| set.has_ended(3));
     assert!(set.output(3).contains("the set has version 2 of its service, and this member has version 1"));
     set.restart(3, 2);
     all_read(set, r#"{"a":"1","b":"2"}"#);
+}
+
+fn the_tool_shows_versions(set: &Set, of_members: [u32; 3], of_set: u32) {
+    let addresses = [1, 2, 3].map(|id| set.address(id)).join(",");
+    for (command, rows) in [("status", "replicas"), ("member list", "members")] {
+        let text = set.rsl(&format!("{command} {addresses}")).unwrap();
+        assert!(text.contains(&format!("\nthe set has service version {of_set}\n")), "{text}");
+        let table: Vec<Vec<&str>> =
+            text.lines().map(|line| line.split(['│', '┆']).map(str::trim).collect()).collect();
+        let column = table[1].iter().position(|cell| *cell == "service version").expect(&text);
+        let printed = set.rsl(&format!("{command} {addresses} --json")).unwrap();
+        let json: serde_json::Value = serde_json::from_str(&printed).unwrap();
+        for (place, version) in of_members.into_iter().enumerate() {
+            assert_eq!(table[3 + place][column], version.to_string(), "{text}");
+            assert_eq!(json[rows][place]["serviceVersion"], version, "{json}");
+        }
+        assert_eq!(if command == "status" { &json[rows][2] } else { &json }["setVersion"], of_set, "{json}");
+    }
 }
 
 /// [V7-49] [V7-50]

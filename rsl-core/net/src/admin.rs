@@ -46,6 +46,12 @@ pub enum Caller {
     Other,
 }
 
+/// Whether a replica that accepts these settings sees a [certified](Caller::Certified) caller.
+#[must_use]
+pub fn is_certified(tls: &Tls) -> bool {
+    tls.names_administrator()
+}
+
 /// The sender of an admin request, with its permissions and a description for the diagnostic log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requester {

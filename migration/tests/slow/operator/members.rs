@@ -472,7 +472,7 @@ fn a_forced_change_does_not_release_the_former_members() {
     for (command, id) in [("set", "101"), ("remove", "102")] {
         let set = Set::with(2, &["--admin", "socket"]);
         let said = rsl(&["member", command, text(&set.dir(0)), id, "--force"]).unwrap();
-        assert_has(&said, "keep former members running");
+        assert_has(&said, "keep former members running until `rsl member list` shows a primary: 102");
     }
 }
 

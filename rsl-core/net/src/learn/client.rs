@@ -84,6 +84,17 @@ pub enum LearnError {
     UnexpectedAnswer(SocketAddrV4),
 }
 
+impl LearnError {
+    /// Why the TLS handshake has failed, if that is the error. It also fails if only one side uses TLS.
+    #[must_use]
+    pub fn failed_handshake(&self) -> Option<String> {
+        let LearnError::Io { error, .. } = self else { return None };
+        // The end of a plain stream has no text of its own.
+        let is_of_tls = matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof);
+        error.get_ref().filter(|_| is_of_tls).map(ToString::to_string)
+    }
+}
+
 /// A handle for cancelling a transfer from another thread. Cancelling makes the transfer's connection or read
 /// fail at once. Clones of the handle cancel the same transfer.
 #[derive(Clone, Debug, Default)]

@@ -29,6 +29,7 @@ impl Tls {
     pub const fn is_flawed(&self) -> bool { false }
     pub fn register(&self, member: MemberId) -> Arc<MemberId> { Arc::new(member) }
     pub const fn checks_members(&self) -> bool { false }
+    pub(crate) const fn names_administrator(&self) -> bool { false }
     pub(crate) const fn ends_refused(&self) -> bool { false }
     pub(crate) const fn has_mode(&self, _: &Arc<Mode>) -> bool { true }
     pub(crate) fn mode(&self) -> Arc<Mode> { Arc::clone(&self.0) }

@@ -21,7 +21,7 @@ use super::own::SelfCheck;
 use super::policy::{Peers, Rules, SubjectRule};
 use super::secret::Secrets;
 use super::watcher::{NO_PROCESS, Watcher};
-use super::{Thumbprint, ThumbprintError};
+use super::{Thumbprint, ThumbprintError, x509};
 use crate::types::MemberId;
 
 /// Why TLS settings are refused. The previous settings stay in force [TLS-7].
@@ -211,6 +211,13 @@ impl Tls {
     #[must_use]
     pub fn has_secret(&self) -> bool {
         matches!(*self.mode(), Mode::Tls { peers: Some(Peers::Secret(_)), .. })
+    }
+
+    /// Whether the certificate that this process presents has the alternative name `URI:rsl:admin`.
+    pub(crate) fn names_administrator(&self) -> bool {
+        let Mode::Tls { client, .. } = &*self.mode() else { return false };
+        let Some(own) = client.client_auth_cert_resolver.resolve(&[], &[]) else { return false };
+        own.cert.first().and_then(x509::parse).is_some_and(|parsed| x509::names_administrator(&parsed))
     }
 
     /// The expiry time of the certificate that this process presents. `None` without TLS, with a secret, or

@@ -15,7 +15,7 @@ use super::names::{addresses, reaches};
 use crate::engine::{Engine, Probe};
 use crate::net::address::real_ip;
 use crate::net::hosts::try_each;
-use crate::net::learn::{LearnTimeouts, status_with};
+use crate::net::learn::{LearnError, LearnTimeouts, status_with};
 use crate::net::tls::Tls;
 use crate::node::{Change, ChangeRefused, Check, edited};
 use crate::replica::shared::{Cookie, LoopMessage, Refused, Shared};
@@ -129,8 +129,8 @@ impl Replica {
         let introduce = |members, probes| {
             self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
         };
-        let probes = self.probe(change, shared);
-        change.review(shared, probes.clone(), introduce)?;
+        let Replies { probes, handshakes } = self.probe(change, shared);
+        change.review(shared, probes.clone(), introduce).map_err(|why| handshakes.explain(why, shared))?;
         Replica::check_old_addresses(change, shared, &probes)?;
 
         // Review again if a new member has missed its permission to vote, because it then does not count.
@@ -200,12 +200,12 @@ impl Replica {
     ) -> Result<(), ChangeRefused> {
         let question = Engine::question_for_newcomers(shared.progress.version());
         let queries = change.left_behind().map(|node| (node, question.clone())).collect();
-        let old_address_probes = Replica::query_in_parallel(change, shared, queries);
+        let old_address_probes = Replica::query_in_parallel(change, shared, queries).probes;
         change.review_moves(probes, &old_address_probes)
     }
 
     /// Queries, in parallel, the status of the proposed members whose answers the change needs.
-    fn probe(&self, change: &Change, shared: &Shared) -> Vec<Probe> {
+    fn probe(&self, change: &Change, shared: &Shared) -> Replies {
         let connected_members = || {
             let peers = self.replicas_information().into_iter();
             peers.filter(|peer| peer.connected).map(|peer| peer.member).collect()
@@ -234,7 +234,7 @@ impl Replica {
                 queries.push((node, introduction));
             }
         }
-        let answers = Replica::query_in_parallel(change, shared, queries);
+        let answers = Replica::query_in_parallel(change, shared, queries).probes;
         answers.into_iter().filter(|(_, answer)| answer.is_some()).map(|(member, _)| member).collect()
     }
 
@@ -243,7 +243,7 @@ impl Replica {
         let shared = self.current_run();
         let node = shared.resolved.lock().get(&node.id).unwrap_or(node).clone();
         let question = Engine::question_for_newcomers(shared.progress.version());
-        query_status(node.id, learn_addresses(&node), &question, &shared.tls).is_some()
+        query_status(node.id, learn_addresses(&node), &question, &shared.tls).is_some_and(|it| it.is_ok())
     }
 
     /// Sends each member in `queries` the query that is paired with it, in parallel, and returns the answers.
@@ -251,7 +251,7 @@ impl Replica {
         change: &Change,
         shared: &Shared,
         queries: Vec<(&Node, Message)>,
-    ) -> Vec<Probe> {
+    ) -> Replies {
         let deadline = Instant::now() + PROBE_TIMEOUT;
         let (sender, receiver) = mpsc::channel();
         let members: Vec<MemberId> = queries.iter().map(|(node, _)| node.id).collect();
@@ -284,7 +284,44 @@ impl Replica {
         drop(sender);
 
         let mut answers: BTreeMap<_, _> = receive_until(&receiver, deadline).collect();
-        members.into_iter().map(|member| (member, answers.remove(&member).flatten())).collect()
+        let mut replies = Replies::default();
+        for member in members {
+            let answer = answers.remove(&member).flatten();
+            if let Some(Err(error)) = &answer {
+                replies.handshakes.note(member, error);
+            }
+            replies.probes.push((member, answer.and_then(Result::ok)));
+        }
+        replies
+    }
+}
+
+/// The results of asking members for their status.
+#[derive(Default)]
+pub(super) struct Replies {
+    pub(super) probes: Vec<Probe>,
+    pub(super) handshakes: FailedHandshakes,
+}
+
+/// The members that are silent only because the TLS handshake has failed, with the reasons.
+#[derive(Default)]
+pub(super) struct FailedHandshakes(BTreeMap<MemberId, String>);
+
+impl FailedHandshakes {
+    fn note(&mut self, member: MemberId, error: &LearnError) {
+        if let Some(reason) = error.failed_handshake() {
+            self.0.insert(member, reason);
+        }
+    }
+
+    /// Replaces the advice to start a silent newcomer, if that member runs.
+    pub(super) fn explain(&self, refusal: ChangeRefused, shared: &Shared) -> ChangeRefused {
+        let ChangeRefused::Newcomers(absent) = &refusal else { return refusal };
+        let Some((&member, reason)) = absent.iter().find_map(|(member, _)| self.0.get_key_value(member))
+        else {
+            return refusal;
+        };
+        ChangeRefused::Handshake { member, asker: shared.node.id, reason: reason.clone() }
     }
 }
 
@@ -302,17 +339,18 @@ fn literal_address(node: &Node) -> Option<IpAddr> {
     }
 }
 
+/// `None` if the member has no address.
 fn query_status(
     member: MemberId,
     servers: impl Iterator<Item = SocketAddrV4>,
     question: &Message,
     tls: &Tls,
-) -> Option<(StatusResponse, Option<Announcement>)> {
+) -> Option<Result<(StatusResponse, Option<Announcement>), LearnError>> {
     let outcome = try_each(&servers.collect::<Vec<_>>(), PROBE_TIMEOUT, |server, limit| {
         let timeouts = LearnTimeouts { connect: limit, send: limit, receive: limit };
         status_with(server, question, timeouts, tls)
     });
-    outcome?.inspect_err(|error| tracing::info!(%member, %error, "a proposed member does not answer")).ok()
+    Some(outcome?.inspect_err(|error| tracing::info!(%member, %error, "a proposed member does not answer")))
 }
 
 pub(crate) fn learn_addresses(node: &Node) -> impl Iterator<Item = SocketAddrV4> {

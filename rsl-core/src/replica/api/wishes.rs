@@ -1,6 +1,7 @@
 //! Submits a request for a membership change (a `Wish`). This module queries the status of the new members,
 //! and the node validates the request against their replies [V7-56].
 
+use super::changes::Replies;
 use super::handle::Replica;
 use crate::engine::Engine;
 use crate::node::{ChangeRefused, Wish};
@@ -39,10 +40,11 @@ impl Replica {
         let question = Engine::question_for_newcomers(shared.progress.version());
         Replica::look_up_names(&mut change, &shared);
         let asked = change.to_ask_for_wish(&shared).into_iter().map(|node| (node, question.clone()));
-        let probes = Replica::query_in_parallel(&change, &shared, asked.collect());
-        wish.newcomers = change.review_newcomers(&shared, probes.clone(), |members, probes| {
+        let Replies { probes, handshakes } = Replica::query_in_parallel(&change, &shared, asked.collect());
+        let reviewed = change.review_newcomers(&shared, probes.clone(), |members, probes| {
             self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
-        })?;
+        });
+        wish.newcomers = reviewed.map_err(|why| handshakes.explain(why, &shared))?;
 
         // Check the old addresses last. The error message of this check assumes that the moved member already
         // runs at its new address with its own directory, which the previous check verifies.

@@ -15,7 +15,7 @@ use rsl_core_net::admin::{self, Way};
 use rsl_core_net::hosts::HEAD_START;
 use rsl_core_net::learn::{self, LearnCanceller, LearnError, LearnTimeouts, status_announced};
 use rsl_core_protocol::format::{CheckpointHeader, PAGE};
-use rsl_core_protocol::wire::admin::{Description, Request};
+use rsl_core_protocol::wire::admin::{Description, Findings, Request};
 use rsl_core_protocol::wire::{Announcement, Header, Message, StatusResponse};
 
 use crate::common::text_input::values::resolve;
@@ -226,18 +226,26 @@ pub(crate) fn describe_at(port: SocketAddrV4, answer: &Answer, timeout: Duration
     if answer.is_legacy() { None } else { describe(Way::Port(port, &Tls::process()), timeout).ok() }
 }
 
-/// The version and commit of a replica.
-pub(crate) fn release(port: SocketAddrV4, answer: &Answer, timeout: Duration) -> String {
+/// The findings of a replica at its learn port, if it gives any.
+pub(crate) fn findings_at(port: SocketAddrV4, answer: &Answer, timeout: Duration) -> Option<Findings> {
+    if answer.is_legacy() || answer.lacks_features() {
+        return None;
+    }
+    match admin::ask(Way::Port(port, &Tls::process()), &Request::Findings, timeout) {
+        Ok((rsl_core_protocol::wire::admin::Answer::Findings(findings), _)) => Some(*findings),
+        _ => None,
+    }
+}
+
+/// The version and commit of a replica's library.
+pub(crate) fn release(answer: &Answer, findings: Option<&Findings>) -> String {
     if answer.is_legacy() {
         return "legacy".to_owned();
     }
     if answer.lacks_features() {
         return "too old for this tool".to_owned();
     }
-    match admin::ask(Way::Port(port, &Tls::process()), &Request::Findings, timeout) {
-        Ok((rsl_core_protocol::wire::admin::Answer::Findings(findings), _)) => findings.release,
-        _ => "unknown".to_owned(),
-    }
+    findings.map_or_else(|| "unknown".to_owned(), |findings| findings.release.clone())
 }
 
 /// The members in the checkpoint of a replica, if they are those of its present configuration. Legacy has no

@@ -5,21 +5,23 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use comfy_table::{Table, presets};
-use rsl_core::types::{Ballot, Escaped};
+use rsl_core::types::{Ballot, Escaped, SetId};
+use rsl_core_protocol::wire::admin::Findings;
 use serde_json::{Value, json};
 
 use crate::common::output;
 use crate::common::text_input::values::duration;
 use crate::common::tls::TlsArgs;
-use crate::tool::ask::{Answer, find, first_decree, for_all, release, role, version};
+use crate::tool::ask::{Answer, find, findings_at, first_decree, for_all, release, role, version};
 use crate::tool::inspect::identity::{NO_IDENTITY, claim_fields, claim_text};
+use crate::tool::service_version;
 
 /// Ask replicas, old or new, for decree, ballot, role, log, checkpoint, replica set and release.
 ///
 /// Each HOST:PORT is a learn port, or a packet port whose learn port is the next one. The query is a
 /// StatusQuery in version 1, which every replica can read; it changes nothing. The lines below the table show
 /// which replicas belong to which set, and which release they run; legacy replicas do not know their set.
-/// Exit code 1 if a replica does not answer.
+/// For a service on `Replicated`, it also shows the service's version at each member and in the set. Exit code 1 if a replica does not answer.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The replicas.
@@ -44,7 +46,8 @@ impl Args {
         }
         let ask = |name: &String| {
             let (port, answer) = find(name, self.timeout)?;
-            Ok(Reply { answer, release: release(port, &answer, self.timeout) })
+            let findings = findings_at(port, &answer, self.timeout);
+            Ok(Reply { answer, release: release(&answer, findings.as_ref()), findings })
         };
         let replies = for_all(&self.replicas, ask);
         let replicas: Vec<Replica<'_>> =
@@ -70,12 +73,19 @@ struct Replica<'a> {
 struct Reply {
     answer: Answer,
     release: String,
+    findings: Option<Findings>,
+}
+
+impl Reply {
+    fn service_version(&self) -> Option<u32> {
+        service_version::of_member(self.findings.as_ref()?)
+    }
 }
 
 fn table(replicas: &[Replica<'_>]) -> Table {
     let mut table = Table::new();
     table.load_preset(presets::UTF8_FULL_CONDENSED);
-    table.set_header([
+    let mut header = vec![
         "replica",
         "id",
         "role",
@@ -83,13 +93,18 @@ fn table(replicas: &[Replica<'_>]) -> Table {
         "ballot",
         "promised",
         "config",
-        "version",
+        "protocol",
         "log from",
         "checkpoint",
-    ]);
+    ];
+    let shows_versions = replicas.iter().flat_map(|it| &it.reply).any(|it| it.service_version().is_some());
+    if shows_versions {
+        header.push(service_version::HEADING);
+    }
+    table.set_header(header);
     for Replica { name, reply } in replicas {
         let cells = match reply {
-            Ok(reply) => to_row(name, &reply.answer),
+            Ok(reply) => to_row(name, reply),
             Err(_) => vec![(*name).to_owned(), String::new(), "no answer".to_owned()],
         };
         table.add_row(cells.into_iter().map(Escaped));
@@ -102,9 +117,11 @@ fn print_notes(replicas: &[Replica<'_>]) {
     let mut answers = Vec::new();
     let mut by_set: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     let mut by_release: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut findings_by_set: BTreeMap<Option<SetId>, Vec<&Findings>> = BTreeMap::new();
     for Replica { name, reply } in replicas {
         match reply {
-            Ok(Reply { answer, release }) => {
+            Ok(Reply { answer, release, findings }) => {
+                findings_by_set.entry(answer.settled_set()).or_default().extend(findings);
                 answers.push((*name, answer));
                 by_release.entry(release).or_default().push(name);
                 if let Some(announcement) = &answer.announcement {
@@ -117,6 +134,14 @@ fn print_notes(replicas: &[Replica<'_>]) {
 
     for (set, names) in by_set {
         output::print_line(format_args!("set {set}: {}", names.join(", ")));
+    }
+    // A replica without an identity may have yet to join, so it does not speak for any set.
+    findings_by_set.remove(&None);
+    let has_several_sets = findings_by_set.len() > 1;
+    for (set, findings) in findings_by_set {
+        let Some(version) = service_version::of_set(findings) else { continue };
+        let prefix = set.filter(|_| has_several_sets).map(|set| format!("{set}: ")).unwrap_or_default();
+        output::print_line(format_args!("{prefix}{}", service_version::line(version)));
     }
     for (release, names) in by_release {
         output::print_line(Escaped(format!("release {release}: {}", names.join(", "))));
@@ -164,10 +189,11 @@ fn duplicates(answers: &[(&str, &Answer)]) -> Vec<String> {
 
 fn to_json(Replica { name, reply }: &Replica<'_>) -> Value {
     let ballot = |ballot: &Ballot| json!([ballot.id, ballot.member.to_string()]);
-    let Reply { answer, release } = match reply {
+    let reply = match reply {
         Err(why) => return json!({ "address": name, "error": why }),
         Ok(reply) => reply,
     };
+    let Reply { answer, release, findings } = reply;
     let Answer { status, announcement } = answer;
     let mut value = json!({
         "address": name,
@@ -178,6 +204,8 @@ fn to_json(Replica { name, reply }: &Replica<'_>) -> Value {
         "maxBallot": ballot(&status.max_ballot),
         "configuration": status.header.configuration,
         "version": version(answer),
+        "serviceVersion": reply.service_version(),
+        "setVersion": service_version::of_set(findings),
         "release": release,
         "lastReceivedAgoMs": status.last_received_ago,
         "minDecreeInLog": status.log.min_decree_in_log.0,
@@ -192,10 +220,11 @@ fn to_json(Replica { name, reply }: &Replica<'_>) -> Value {
     value
 }
 
-fn to_row(name: &str, answer: &Answer) -> Vec<String> {
+fn to_row(name: &str, reply: &Reply) -> Vec<String> {
+    let answer = &reply.answer;
     let status = &answer.status;
     let header = &status.header;
-    vec![
+    let mut row = vec![
         name.to_owned(),
         header.member.to_string(),
         role(status.state),
@@ -209,7 +238,9 @@ fn to_row(name: &str, answer: &Answer) -> Vec<String> {
             0 => "none".to_owned(),
             decree => format!("{decree} ({} bytes)", status.log.checkpoint_size),
         },
-    ]
+    ];
+    row.extend(reply.service_version().map(|version| version.to_string()));
+    row
 }
 
 fn ballot_text(ballot: &Ballot) -> String {

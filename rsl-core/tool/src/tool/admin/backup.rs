@@ -3,12 +3,13 @@
 use std::io::{self, ErrorKind, IsTerminal as _, Read as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use rsl_core::replica::{
     Copying, check_backup_path, write_backup, write_state_backup, write_unchecked_backup,
 };
-use rsl_core::types::{Decree, MemberId};
+use rsl_core::types::{Decree, MemberId, SetId};
 use rsl_core_net::learn::LearnTimeouts;
 use rsl_core_node::files::Watch;
 use rsl_core_protocol::wire::admin::{Answer, Request};
@@ -19,7 +20,7 @@ use serde_json::json;
 use super::contact::{COMMAND_TIMEOUT, Contact, RUNS_LEGACY};
 use super::savers::{ChosenBy, must_not_save, save, save_at_any, saver};
 use super::set::{Primary, Set, Step};
-use super::{Common, Done, escaped, member_id};
+use super::{Common, Done, Named, escaped, finish, member_id};
 
 /// Have a running set save a checkpoint with everything that it has acknowledged.
 ///
@@ -39,7 +40,7 @@ impl CheckpointArgs {
     /// Runs the command.
     pub fn run(self) -> ExitCode {
         self.common.run("checkpoint", |set| {
-            let saved = self.take_checkpoint(set)?.description;
+            let saved = take_checkpoint(set, self.on)?.description;
             let text = escaped(format_args!(
                 "member {} has a checkpoint of decree {}",
                 saved.member, saved.checkpoint
@@ -47,37 +48,61 @@ impl CheckpointArgs {
             Ok(Done::new(text, json!({ "member": saved.member.to_string(), "decree": saved.checkpoint.0 })))
         })
     }
+}
 
-    /// Returns the member that has the checkpoint.
-    fn take_checkpoint(&self, set: &mut Set) -> Result<Contact, String> {
-        let primary = set.any_primary()?;
-        let acknowledged = match &primary {
-            // A majority has confirmed it, so its last chosen decree covers all that is acknowledged.
-            Primary::Ours(ours) => ours.description.passed,
-            Primary::Legacy(_, accepted) => set.acknowledged_under_legacy(*accepted),
-        };
-        self.save_anywhere(set, &primary, acknowledged)
-    }
+/// Has the member `on`, or else a suitable one, save all that is acknowledged. Returns that member.
+fn take_checkpoint(set: &mut Set, on: Option<MemberId>) -> Result<Contact, String> {
+    let primary = set.any_primary()?;
+    let acknowledged = match &primary {
+        // A majority has confirmed it, so its last chosen decree covers all that is acknowledged.
+        Primary::Ours(ours) => ours.description.passed,
+        Primary::Legacy(_, accepted) => set.acknowledged_under_legacy(*accepted),
+    };
+    save_anywhere(set, on, &primary, acknowledged)
+}
 
-    /// Has the named member, or else a suitable one, save the state after `decree` or a later one.
-    fn save_anywhere(&self, set: &mut Set, primary: &Primary, decree: Decree) -> Result<Contact, String> {
-        if let Some(id) = self.on {
-            return save(set, id, decree, ChosenBy::Operator);
-        }
-        let saver = match primary {
-            Primary::Ours(primary) => saver(set, Some(primary)).map_err(|why| {
-                format!(
-                    "{why}; --on {} has the primary save, which is safe only if the service never changes its \
-                     state before a request is committed (see docs/ADMINISTRATION.md#checkpoints)",
-                    primary.id()
-                )
-            }),
-            Primary::Legacy(id, _) => saver(set, None).map_err(|why| {
-                format!("{why}; the primary, member {id}, {RUNS_LEGACY}, and cannot be asked")
-            }),
-        }?;
-        save_at_any(set, saver, decree)
+/// Has the named member, or else a suitable one, save the state after `decree` or a later one.
+fn save_anywhere(
+    set: &mut Set,
+    on: Option<MemberId>,
+    primary: &Primary,
+    decree: Decree,
+) -> Result<Contact, String> {
+    if let Some(id) = on {
+        return save(set, id, decree, ChosenBy::Operator);
     }
+    let saver = match primary {
+        Primary::Ours(primary) => saver(set, Some(primary)).map_err(|why| {
+            format!(
+                "{why}; --on {} has the primary save, which is safe only if the service never changes its \
+                 state before a request is committed (see docs/ADMINISTRATION.md#checkpoints)",
+                primary.id()
+            )
+        }),
+        Primary::Legacy(id, _) => saver(set, None)
+            .map_err(|why| format!("{why}; the primary, member {id}, {RUNS_LEGACY}, and cannot be asked")),
+    }?;
+    save_at_any(set, saver, decree)
+}
+
+/// Takes a checkpoint for `rsl archive`, as `rsl checkpoint` does. Returns the member that has it, or `None`
+/// if no member that may save takes the commands of this process.
+pub(crate) fn checkpoint_for_archive(
+    addresses: Vec<String>,
+    identity: SetId,
+    timeout: Duration,
+) -> Result<Option<MemberId>, String> {
+    let named = Named::Addresses(addresses).contact()?;
+    if named.set != Some(identity) {
+        return Err("another set answers at the addresses of the members".to_owned());
+    }
+    let shows_progress = false;
+    let mut set = Set::open(named, timeout, shows_progress)?;
+    // A refused command would be a warning in the member's log.
+    if !set.survey().values().flatten().any(|member| !must_not_save(member) && member.would_obey()) {
+        return Ok(None);
+    }
+    take_checkpoint(&mut set, None).map(|saver| Some(saver.id()))
 }
 
 /// Gives the primary a checkpoint for a new member to start from. Unless it is the only voter, the primary
@@ -128,7 +153,8 @@ pub struct BackupArgs {
     #[arg(long)]
     existing: bool,
     /// Copy the present state of MEMBER, or of the member that --on names, even if no digest confirms it.
-    /// That needs no majority and takes no checkpoint. FILE must be new, and is marked as unchecked.
+    /// That needs no majority and takes no checkpoint. FILE must be new, and is marked as unchecked. A list
+    /// of addresses needs --on.
     #[arg(long, conflicts_with = "existing")]
     unchecked: bool,
 }
@@ -144,7 +170,14 @@ enum Fetched {
 impl BackupArgs {
     /// Runs the command.
     pub fn run(self) -> ExitCode {
-        self.checkpoint.common.run("backup", |set| {
+        let CheckpointArgs { common, on } = &self.checkpoint;
+        let copies_named = self.unchecked && on.is_none();
+        if copies_named && matches!(Named::parse(&common.member), Ok(Named::Addresses(_))) {
+            let why =
+                "--unchecked copies the state of MEMBER itself: give one address, or name a member with --on";
+            return finish("backup", common.json, Err(why.to_owned()));
+        }
+        common.run("backup", |set| {
             let file = self.file.display();
             check_backup_path(&self.file).map_err(|error| format!("{file}: {error}"))?;
             let source = self.choose_source(set)?;
@@ -162,7 +195,7 @@ impl BackupArgs {
         } else if self.existing {
             self.member_with_newest_checkpoint(set)
         } else {
-            self.checkpoint.take_checkpoint(set)
+            take_checkpoint(set, self.checkpoint.on)
         }
     }
 

@@ -44,6 +44,12 @@ pub(super) fn with_reasons<'a>(
     parts.join("; ")
 }
 
+/// Whether the failure to contact a replica shows that it runs: it has the legacy library, or has failed in
+/// the TLS handshake.
+pub(super) fn shows_life(why: &str) -> bool {
+    [RUNS_LEGACY, "TLS", "secret_file", "certificate"].iter().any(|sign| why.contains(sign))
+}
+
 /// A replica has not answered a request, so it may or may not have carried it out.
 pub(super) struct Unanswered(pub(super) String);
 
@@ -215,6 +221,12 @@ impl Contact {
     /// Fails, with the reason, unless the replica takes commands from this machine.
     pub(super) fn takes_commands(&self) -> Result<(), String> {
         self.command_endpoint().map(drop)
+    }
+
+    /// Whether the replica would accept a command of this process. Its log shows no attempt.
+    pub(super) fn would_obey(&self) -> bool {
+        let lacks_certificate = self.description.admin == "tls" && !admin::is_certified(&Tls::process());
+        !lacks_certificate && self.takes_commands().is_ok()
     }
 
     /// Like `command_endpoint`. If the replica takes no commands from here, it still gets the request, so

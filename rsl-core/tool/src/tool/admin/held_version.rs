@@ -6,6 +6,8 @@ use rsl_core::types::MemberId;
 use rsl_core_protocol::wire::admin::Findings;
 use serde_json::{Value, json};
 
+use crate::tool::service_version;
+
 /// The setting `max_set_version` at the members that answer.
 pub(super) struct Hold {
     set_version: u32,
@@ -24,8 +26,7 @@ impl Hold {
         let holders: Vec<_> =
             reports().filter_map(|(id, report)| Some((id, report.max_set_version?))).collect();
         let max_set_version = holders.iter().map(|(_, max)| *max).min()?;
-        let set_version =
-            reports().filter_map(|(_, report)| Some(report.state.as_ref()?.set_version)).max()?;
+        let set_version = service_version::of_set(all.values())?;
         let limit = max_set_version.max(set_version);
         let is_held = reports().any(|(_, report)| report.version > limit);
         Some(Hold { set_version, max_set_version, is_held, holders })
@@ -34,8 +35,7 @@ impl Hold {
     pub(super) fn lines(&self) -> Vec<String> {
         let Hold { set_version, max_set_version, .. } = *self;
         let holders: Vec<_> = self.holders.iter().map(|(id, max)| format!("{max} at member {id}")).collect();
-        let mut lines =
-            vec![format!("the set has version {set_version}; max_set_version is {}", holders.join(", "))];
+        let mut lines = vec![format!("max_set_version is {}", holders.join(", "))];
         if set_version > max_set_version {
             lines.push(format!(
                 "the version has already risen, so a build of version {max_set_version} cannot come back"
@@ -84,7 +84,7 @@ mod tests {
         assert_eq!(lines(&[(2, None), (2, None)]), [""; 0]);
         assert_eq!(
             lines(&[(3, Some(2)), (2, Some(1)), (1, None), (2, None)]),
-            ["the set has version 1; max_set_version is 2 at member 1, 1 at member 2",]
+            ["max_set_version is 2 at member 1, 1 at member 2"]
         );
         assert_eq!(
             lines(&[(1, Some(0))])[1],

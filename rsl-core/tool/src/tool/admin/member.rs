@@ -20,9 +20,6 @@ use crate::common::member::Member;
 use crate::common::text_input::values::warn_about;
 use crate::tool::ask::host;
 
-/// The advice after a forced change, when the removed members may still have the only copies of the data.
-const KEEP_FORMER_ADVICE: &str = "keep former members running until `rsl member list` shows a primary";
-
 /// List, set, add, promote, demote, move or remove the members of a running set, or cancel such a change.
 ///
 /// Changes need the setting `admin` at any member, and --force needs it at the primary; see
@@ -35,8 +32,8 @@ pub struct MemberArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show the members, whether they vote, their state, and who holds the version of the set. It needs no
-    /// permission.
+    /// Show the members, whether they vote, their state, and the service's version at each and in the set. It
+    /// needs no permission.
     List(Common),
     /// Make the members of the set those of a list.
     ///
@@ -182,9 +179,11 @@ impl MemberArgs {
             Command::Remove(Change { common, id, force: Force { force } }) => {
                 common.run("member remove", |set| {
                     let id = set.resolve_id(id);
+                    let running = if force { running_members(set) } else { Vec::new() };
                     change(set, Edit::Remove(id), force)?;
                     Ok(if force {
-                        report_change(set, format_args!("member {id} is removed; {KEEP_FORMER_ADVICE}"))
+                        let advice = keep_former_advice(set, &running);
+                        report_change(set, format_args!("member {id} is removed{advice}"))
                     } else {
                         report_change(
                             set,
@@ -209,10 +208,31 @@ fn set_members(set: &mut Set, arguments: &[String], force: bool) -> Result<Done,
     check_list(&nodes)?;
     warn_about(&nodes);
 
+    let running = if force { running_members(set) } else { Vec::new() };
     change_and_warn(set, |set| change(set, Edit::Set(nodes), force))?;
     let names = names(&set.members);
-    let advice = if force { KEEP_FORMER_ADVICE } else { "the replicas of former ones can be ended" };
-    Ok(report_change(set, format_args!("the members are {names}; {advice}")))
+    let advice = if force {
+        keep_former_advice(set, &running)
+    } else {
+        "; the replicas of former ones can be ended".to_owned()
+    };
+    Ok(report_change(set, format_args!("the members are {names}{advice}")))
+}
+
+fn running_members(set: &mut Set) -> Vec<MemberId> {
+    let down = set.down();
+    set.members.nodes.iter().map(|node| node.id).filter(|id| !down.contains(id)).collect()
+}
+
+/// What to append to the report of a forced change, after which the removed members may have the only copies
+/// of the data. It names those of them that were `running`.
+fn keep_former_advice(set: &Set, running: &[MemberId]) -> String {
+    let former = running.iter().filter(|id| !set.members.contains(**id));
+    let names: Vec<String> = former.map(ToString::to_string).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    format!("; keep former members running until `rsl member list` shows a primary: {}", names.join(", "))
 }
 
 /// The entry of a present or wanted member. It has a vote if the member votes, or is about to.
@@ -269,16 +289,19 @@ fn add_or_set_vote(set: &mut Set, node: Node, force: bool) -> Result<(), String>
 fn change_and_warn(set: &mut Set, change: impl FnOnce(&mut Set) -> Result<(), String>) -> Result<(), String> {
     let before = set.members.clone();
     let result = change(set);
-    let waits_for_all_founders = false;
-    let is_risk =
-        |node: &Node| could_found_second_set(node.id, &before, &set.members, waits_for_all_founders);
-    // Beyond loopback, a wiped member of a `Replicated` waits for `rsl init` instead.
-    let needs_mark = |set: &Set| {
-        let findings = || set.contact(set.named()).and_then(|named| named.findings());
-        before.nodes.iter().any(Node::is_beyond_loopback)
-            && findings().is_ok_and(|found| found.service.is_some())
+    let is_risky = |waits_for_all_founders| {
+        let could_found =
+            |node: &Node| could_found_second_set(node.id, &before, &set.members, waits_for_all_founders);
+        before.nodes.iter().any(could_found)
     };
-    if before.nodes.iter().any(is_risk) && !needs_mark(set) {
+    // A `Replicated` waits for all its founders, and beyond loopback for `rsl init` too. If the program has
+    // turned that off, its members give this warning themselves.
+    let is_guarded = || {
+        let findings = set.contact(set.named()).and_then(|named| named.findings());
+        let is_replicated = findings.is_ok_and(|found| found.service.is_some());
+        is_replicated && (before.nodes.iter().any(Node::is_beyond_loopback) || !is_risky(true))
+    };
+    if is_risky(false) && !is_guarded() {
         set.progress(format_args!(
             "warning: a member that loses its disk and starts with the earlier list ({}) could found a second, \
              empty set. Put the present members' list and wait_for_all_founders into the settings of the \

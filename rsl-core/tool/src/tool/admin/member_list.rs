@@ -12,6 +12,7 @@ use super::held_version::Hold;
 use super::set::Set;
 use super::{Done, escaped};
 use crate::tool::ask::{self, check_release, host};
+use crate::tool::service_version;
 
 pub(super) fn names(members: &MemberSet) -> String {
     let name = |node: &Node| format!("{}{}", node.id, if node.is_voting() { "" } else { " (no vote)" });
@@ -97,7 +98,9 @@ pub(super) fn list(set: &mut Set) -> Done {
 
     let mut table = Table::new();
     table.load_preset(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
-    table.set_header(["id", "address", "vote", "decree", "state"]);
+    let shows_versions = findings.values().any(|found| service_version::of_member(found).is_some());
+    let version_heading = shows_versions.then_some(service_version::HEADING);
+    table.set_header(["id", "address", "vote", "decree"].into_iter().chain(version_heading).chain(["state"]));
     let mut members = Vec::new();
     for node in &set.members.nodes {
         let too_old = findings.get(&node.id).and_then(|found| check_release(node.id, &found.release).err());
@@ -111,9 +114,16 @@ pub(super) fn list(set: &mut Set) -> Done {
         let address = format!("{}:{}", host(node), node.rsl_port);
         let vote = if node.is_voting() { "yes" } else { "no" };
         let shown = decree.map(|decree| decree.to_string()).unwrap_or_default();
-        table.add_row([escaped(node.id), escaped(address), vote.to_owned(), shown, escaped(&state)]);
+        let version = findings.get(&node.id).and_then(service_version::of_member);
+        let mut row = vec![escaped(node.id), escaped(address), vote.to_owned(), shown];
+        if shows_versions {
+            row.push(version.map(|version| version.to_string()).unwrap_or_default());
+        }
+        row.push(escaped(&state));
+        table.add_row(row);
         let mut member = node_json(node);
         member["decree"] = json!(decree.map(|decree| decree.0));
+        member["serviceVersion"] = json!(version);
         member["ready"] = is_ready.into();
         member["state"] = state.into();
         members.push(member);
@@ -124,6 +134,11 @@ pub(super) fn list(set: &mut Set) -> Done {
     let mut fields =
         json!({ "configuration": set.configuration, "primary": primary_name, "members": members });
     let mut text = format!("{table}\nconfiguration {}", set.configuration);
+    let set_version = service_version::of_set(findings.values());
+    fields["setVersion"] = json!(set_version);
+    if let Some(version) = set_version {
+        text = format!("{text}\n{}", service_version::line(version));
+    }
 
     let mut current: Vec<&Contact> = contacts
         .values()

@@ -11,6 +11,7 @@ mod held_version;
 mod legacy;
 mod member;
 mod member_list;
+mod named;
 mod repair;
 mod restore;
 mod savers;
@@ -25,9 +26,11 @@ use std::time::Duration;
 use rsl_core::types::Escaped;
 use serde_json::{Value, json};
 
+pub(crate) use backup::checkpoint_for_archive;
 pub use backup::{BackupArgs, CheckpointArgs};
 pub use check::CheckArgs;
 pub use member::MemberArgs;
+use named::Named;
 pub use repair::{ChooseStateArgs, ResetTimeArgs, TakeStateArgs};
 pub use restore::RestoreArgs;
 use set::Set;
@@ -44,6 +47,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 #[derive(Debug, clap::Args)]
 struct Common {
     /// Any member: HOST:PORT (its packet port or its learn port), its local socket, or its member directory.
+    /// Or several addresses, separated by commas, of which any that answers will do.
     #[arg(value_name = "MEMBER")]
     member: String,
     /// Give up when a step takes longer than this, such as 30s or 10m. What was begun continues in the set.
@@ -72,7 +76,8 @@ impl Common {
     fn run(&self, name: &str, command: impl FnOnce(&mut Set) -> Result<Done, String>) -> ExitCode {
         let result = self.tls.apply_with_environment().and_then(|()| {
             let shows_progress = !self.json;
-            let mut set = Set::open(&self.member, self.timeout, shows_progress)?;
+            let named = Named::parse(&self.member)?.contact()?;
+            let mut set = Set::open(named, self.timeout, shows_progress)?;
             command(&mut set)
         });
         finish(name, self.json, result)

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rsl_core::types::{Decree, MemberId, MemberSet, Node, SetId};
 use rsl_core_protocol::wire::admin::Request;
 
-use super::contact::{Contact, MIN_CONFIRMATION_TIMEOUT, RUNS_LEGACY, with_reasons};
+use super::contact::{Contact, MIN_CONFIRMATION_TIMEOUT, RUNS_LEGACY, shows_life, with_reasons};
 use crate::common::output;
 use crate::tool::ask::{check_release, for_all, learn_address};
 
@@ -62,8 +62,7 @@ pub(super) enum Step<T> {
 }
 
 impl Set {
-    pub(super) fn open(name: &str, timeout: Duration, shows_progress: bool) -> Result<Set, String> {
-        let named = Contact::open(name)?;
+    pub(super) fn open(named: Contact, timeout: Duration, shows_progress: bool) -> Result<Set, String> {
         // A replica that is too busy to name its release may still take the command.
         if let Ok(findings) = named.findings_of_any_release() {
             check_release(named.id(), &findings.release)?;
@@ -180,6 +179,16 @@ impl Set {
                 return ids.into_iter().zip(contacts).collect();
             }
         }
+    }
+
+    /// The members that show no sign of life: they answer neither here nor to a primary.
+    pub(super) fn down(&mut self) -> Vec<MemberId> {
+        let survey = self.survey();
+        let followers = survey.values().flatten().flat_map(|member| &member.description.followers);
+        let followers: Vec<MemberId> = followers.map(|(id, _)| *id).collect();
+        let is_silent = |reply: &Result<Contact, String>| reply.as_ref().is_err_and(|why| !shows_life(why));
+        let down = survey.iter().filter(|(id, reply)| is_silent(reply) && !followers.contains(id));
+        down.map(|(id, _)| *id).collect()
     }
 
     /// Waits for a primary of the newest configuration that takes commands. Fails at once at a legacy

@@ -68,7 +68,7 @@ pub(super) fn run(args: &Args, disk: &Arc<dyn Disk>, progress: &Progress) -> Res
     if keep.is_zero() {
         progress.warn("--keep 0 keeps one base and the log after it, and deletes all that is older");
     }
-    let pace = if args.once { Pace::Once } else { Pace::Continuous };
+    let pace = if args.once { Pace::Once(args.timeout) } else { Pace::Continuous };
     let mut archiver = Archiver {
         args,
         keep,
@@ -209,7 +209,7 @@ impl Obstacle {
         let has_lasted = self.since.get_or_insert_with(Instant::now).elapsed() >= self.patience;
         let pause = |said: &str| if said == why { REPORT_EVERY } else { REPORT_AFTER };
         let is_due = self.reported.as_ref().is_none_or(|(said, at)| at.elapsed() >= pause(said));
-        if is_due && (has_lasted || why == NEEDS_CHECKPOINT) {
+        if is_due && (has_lasted || why.starts_with(NEEDS_CHECKPOINT)) {
             progress.warn(&why);
             self.reported = Some((why, Instant::now()));
         }
@@ -329,7 +329,7 @@ impl Archiver<'_> {
             return Ok(true);
         }
         Err(Failure::Refused(match bases {
-            State::NeedsCheckpoint => NEEDS_CHECKPOINT.to_owned(),
+            State::NeedsCheckpoint(why) => why.clone(),
             _ if !is_late => return Ok(false),
             State::Waits(why) => why.clone(),
             State::Settled | State::Busy => self.follower.obstacle(&self.store, view),
@@ -338,13 +338,14 @@ impl Archiver<'_> {
 
     fn report(&mut self, view: &Arc<View>, bases: State) {
         let is_caught_up = self.reached.as_ref().is_some_and(|reached| Arc::ptr_eq(reached, view));
-        let only_lacks_checkpoint = bases == State::NeedsCheckpoint && self.store.position().is_none();
+        // The log begins after the first checkpoint. The bases say what becomes of that.
+        let only_lacks_checkpoint = self.store.position().is_none()
+            && (matches!(bases, State::NeedsCheckpoint(_)) || self.bases.is_working());
         let is_behind = !is_caught_up && !only_lacks_checkpoint;
         self.of_log.report(is_behind.then(|| self.follower.obstacle(&self.store, view)), self.progress);
         match bases {
             State::Settled => self.of_bases.report(None, self.progress),
-            State::NeedsCheckpoint => self.of_bases.report(Some(NEEDS_CHECKPOINT.to_owned()), self.progress),
-            State::Waits(why) => self.of_bases.report(Some(why), self.progress),
+            State::NeedsCheckpoint(why) | State::Waits(why) => self.of_bases.report(Some(why), self.progress),
             State::Busy => {}
         }
     }

@@ -1,11 +1,13 @@
-//! Decides when a base is copied and when old files are deleted. One thread does either, so that the log is
-//! followed meanwhile.
+//! Decides when a base is copied and when old files are deleted. One thread does either, or asks for a
+//! missing checkpoint, so that the log is followed meanwhile.
 
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use rsl_core::types::MemberId;
+use rsl_core_net::address::real;
 use rsl_core_node::replicated::Time;
 
 use super::clock::TOLERANCE;
@@ -15,12 +17,19 @@ use super::names::Base;
 use super::progress::Progress;
 use super::retention::{Expiry, NotDeleted};
 use super::store::Store;
+use crate::tool::admin::checkpoint_for_archive;
 
 /// The pause after a failure doubles within these limits, because each copy costs the set something.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+/// The least pause between two requests for a checkpoint. A new one shows in a view long before that.
+const FIRST_CHECKPOINT_PAUSE: Duration = Duration::from_secs(10);
+/// How long an archiver that keeps running waits for a checkpoint, like `rsl checkpoint`.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(600);
 
 enum Done {
+    /// The member that has saved, or `None` if the archiver may not administer.
+    Checkpoint(Result<Option<MemberId>, String>),
     Copy(Outcome, Known),
     Deletion(Expiry, Result<(), NotDeleted>),
 }
@@ -33,7 +42,7 @@ pub(super) enum State {
     /// A job runs, or begins when the log allows it.
     Busy,
     /// The archive cannot be restored to its end until somebody takes a checkpoint.
-    NeedsCheckpoint,
+    NeedsCheckpoint(String),
     Waits(String),
 }
 
@@ -46,21 +55,26 @@ const AWAITS_CHOSEN_STATE: &str = "after `rsl choose-state`, the archive needs a
 /// How many bases a run takes because of their age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pace {
-    /// A short `--every` must not make `--once` ask for one base after the other.
-    Once,
+    /// A short `--every` must not make `--once` ask for one base after the other. It waits for a
+    /// checkpoint up to this `--timeout`.
+    Once(Duration),
     Continuous,
 }
 
 /// When the job of one kind may be tried again, and why it failed.
-struct Retry {
+struct Retry<Why = String> {
     at: Instant,
     pause: Duration,
-    why: String,
+    why: Why,
 }
 
-impl Retry {
-    fn after(earlier: Option<&Retry>, why: String) -> Retry {
-        let pause = earlier.map_or(FIRST_PAUSE, |earlier| LONGEST_PAUSE.min(2 * earlier.pause));
+impl<Why> Retry<Why> {
+    fn after(earlier: Option<&Self>, why: Why) -> Self {
+        Retry::beginning_with(FIRST_PAUSE, earlier, why)
+    }
+
+    fn beginning_with(first_pause: Duration, earlier: Option<&Self>, why: Why) -> Self {
+        let pause = earlier.map_or(first_pause, |earlier| LONGEST_PAUSE.min(2 * earlier.pause));
         Retry { at: Instant::now() + pause, pause, why }
     }
 
@@ -78,6 +92,8 @@ pub(super) struct Bases {
     known: Known,
     job: Option<JoinHandle<Done>>,
     copy_retry: Option<Retry>,
+    /// What the last request for a checkpoint has led to, and when the next one may follow.
+    checkpoint_retry: Option<Retry<State>>,
     deletion_retry: Option<Retry>,
     /// The job is a deletion.
     is_deleting: bool,
@@ -105,6 +121,7 @@ impl Bases {
             known,
             job: None,
             copy_retry: None,
+            checkpoint_retry: None,
             deletion_retry: None,
             is_deleting: false,
             taken: None,
@@ -153,12 +170,14 @@ impl Bases {
         }
         if !can_be_taken {
             self.copy_retry = None;
-            return Ok(match needed {
+            return match needed {
                 // The members save the chosen state by themselves.
-                Some(_) if needed == store.base_for_choice() => State::Waits(AWAITS_CHOSEN_STATE.to_owned()),
-                Some(_) => State::NeedsCheckpoint,
-                None => State::Settled,
-            });
+                Some(_) if needed == store.base_for_choice() => {
+                    Ok(State::Waits(AWAITS_CHOSEN_STATE.to_owned()))
+                }
+                Some(_) => self.ask_for_checkpoint(store, view),
+                None => Ok(State::Settled),
+            };
         }
         if let Some(retry) = self.copy_retry.as_ref().filter(|retry| retry.is_pending()) {
             return Ok(State::Waits(retry.why.clone()));
@@ -182,6 +201,37 @@ impl Bases {
         let mut known = self.known;
         self.is_deleting = false;
         self.start(move || Done::Copy(copier.run(&view, &mut known), known))
+    }
+
+    fn ask_for_checkpoint(&mut self, store: &Store, view: &View) -> io::Result<State> {
+        if let Some(retry) = self.checkpoint_retry.as_ref().filter(|retry| retry.is_pending()) {
+            return Ok(retry.why.clone());
+        }
+        let addresses = view.members.iter().map(|member| real(member.port).to_string()).collect();
+        let set = store.set;
+        let timeout = match self.pace {
+            Pace::Once(timeout) => timeout,
+            Pace::Continuous => CHECKPOINT_TIMEOUT,
+        };
+        self.is_deleting = false;
+        self.start(move || Done::Checkpoint(checkpoint_for_archive(addresses, set, timeout)))
+    }
+
+    fn note_checkpoint(&mut self, saver: Result<Option<MemberId>, String>) {
+        let state = match saver {
+            Ok(Some(member)) => {
+                self.progress.say(format_args!("member {member} has saved a checkpoint for the archive"));
+                State::Waits(format!(
+                    "no member that answers offers the checkpoint that member {member} has saved"
+                ))
+            }
+            Ok(None) => State::NeedsCheckpoint(NEEDS_CHECKPOINT.to_owned()),
+            Err(why) => {
+                State::NeedsCheckpoint(format!("{NEEDS_CHECKPOINT}; asking for one has failed: {why}"))
+            }
+        };
+        let earlier = self.checkpoint_retry.as_ref();
+        self.checkpoint_retry = Some(Retry::beginning_with(FIRST_CHECKPOINT_PAUSE, earlier, state));
     }
 
     /// Lets a member's clock bear out a leap of this one, such as after a long pause. Only a `Replicated`
@@ -222,11 +272,13 @@ impl Bases {
         let Some(job) = self.job.take_if(|job| job.is_finished()) else { return Ok(()) };
         self.progress.set_copied(None);
         match job.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+            Done::Checkpoint(saver) => self.note_checkpoint(saver),
             Done::Copy(outcome, known) => {
                 self.known = known;
                 match outcome {
                     Outcome::Taken(base, standing, member) => {
                         self.copy_retry = None;
+                        self.checkpoint_retry = None;
                         self.taken = Some(base);
                         self.progress.say(format_args!(
                             "a new base has the state after decree {}, from member {member}",

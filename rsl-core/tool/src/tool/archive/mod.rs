@@ -1,5 +1,5 @@
 //! `rsl archive` keeps a set's states and committed log entries in a directory, from which `rsl restore`
-//! makes a new set. It is no member, and uses only what the learn port tells anybody (docs/spec/archive.md).
+//! makes a new set. It is no member, and reads only what the learn port tells anybody (docs/spec/archive.md).
 //!
 //! | file | duty |
 //! |---|---|
@@ -72,11 +72,11 @@ const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// It copies a whole state (a base), and then follows the log, until it is stopped. The archive lags by the
 /// set's heartbeat_interval and about a second, and holds only what is committed. `rsl restore DIR` makes a
 /// new set from it, `rsl inspect DIR` lists what can be restored, and `rsl verify DIR` reads all of it. Run
-/// it on another machine or volume than the members. It is no member, no write waits for it, and it needs no
-/// `admin`.
+/// it on another machine or volume than the members. It is no member, and no write waits for it.
 ///
-/// A base is a member's newest checkpoint, or a secondary's copy of a state on disk. If the set has no
-/// checkpoint yet, run `rsl checkpoint`. No base is copied while a member catches up.
+/// A base is a member's newest checkpoint, or a secondary's copy of a state on disk. If the archive needs a
+/// checkpoint that no member has, the archiver asks for one. That needs the right to administer, such as the
+/// secret; without it, run `rsl checkpoint`. No base is copied while a member catches up.
 ///
 /// If the members delete log entries before they are archived, the archive has a gap, and continues from a
 /// new base at once. The setting `max_logs` decides how long the archiver may be away. A set without an

@@ -22,7 +22,7 @@ use crate::tool::ask::{first_decree, role};
 /// The interval between redraws and keyboard polls.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
 
-const HEADINGS: [&str; 8] = ["replica", "id", "role", "decree", "lag", "version", "log from", "checkpoint"];
+const HEADINGS: [&str; 8] = ["replica", "id", "role", "decree", "lag", "protocol", "log from", "checkpoint"];
 /// The number of columns that even a narrow terminal shows.
 const ESSENTIAL_COLUMNS: usize = 3;
 /// The spaces between two columns.
