@@ -1,4 +1,4 @@
-/* Replicated over bytes: the C ABI for new services. docs/SERVICES.md is the guide to it, and rsl_replicated.h is its
+/* Replicated over bytes: the C ABI for new services. docs/SERVICES.md describes it, and rsl_replicated.h is its
  * C++ interface. It needs no rsl_init, and never ends the process.
  *
  * Rules for every function, unless its comment says otherwise:
@@ -474,7 +474,7 @@ rsl_status RSL_CALL rsl_input_read(struct rsl_input *input, void *buffer, size_t
 
 // Restores the state from the directory, joins the set, and stores a handle in `*replica`. It blocks for as
 // long as the restore takes, and does not wait for other members. docs/SETTINGS.md lists the settings that
-// the environment can override, and docs/FFI.md lists further settings.
+// the environment can override, and docs/SERVICES.md lists further ones.
 //
 // Errors: `RSL_E_CONFIG` for an invalid setting, which the error text names as the caller spelled it. Any
 // other failure to start gives `RSL_E_FAILED`.

@@ -16,7 +16,7 @@ namespace rsl {
 // How much a log entry matters. An alert needs an operator.
 enum class Level { Debug = RSL_ENTRY_DEBUG, Info, Warning, Error, Alert };
 
-// Settings by name, such as {{"id", "1"}, {"election_delay", "3 s"}}. docs/FFI.md and docs/SETTINGS.md list the names.
+// Settings by name, such as {{"id", "1"}, {"election_delay", "3 s"}}. docs/SERVICES.md and docs/SETTINGS.md list the names.
 struct Settings {
     using Pair = std::pair<std::string, std::string>;
 

@@ -69,7 +69,7 @@
 //! are on by default. The feature `standard` names the same set.
 //! `sim` adds the simulator and the model of the legacy library.
 //!
-//! In the repository, `docs/SERVICES.md` explains how to take a service to production. `[PROTO-66]` at the
+//! In the repository, `docs/RUST.md` explains how to take a service to production. `[PROTO-66]` at the
 //! end of a sentence cites a clause of `docs/spec`.
 
 #![forbid(unsafe_code)]

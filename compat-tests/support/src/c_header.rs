@@ -24,7 +24,7 @@ const HEADER: &str = "\
  * Generated from rsl-ffi by `cargo xtask header`. Do not edit. */";
 
 const REPLICATED: &str = "\
-/* Replicated over bytes: the C ABI for new services. docs/SERVICES.md is the guide to it, and rsl_replicated.h is its
+/* Replicated over bytes: the C ABI for new services. docs/SERVICES.md describes it, and rsl_replicated.h is its
  * C++ interface. It needs no rsl_init, and never ends the process.
  *
  * Rules for every function, unless its comment says otherwise:

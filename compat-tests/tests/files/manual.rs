@@ -1,4 +1,4 @@
-//! The pages of the manual: their code is tested, the book has them all, and their links find their headings.
+//! The pages of the manual: the guides are short, the book has all pages, and links find their headings.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -35,27 +35,30 @@ pub(crate) fn leads_somewhere(link: &str) -> bool {
     fs::read_to_string(path(file)).is_ok_and(|page| wanted.is_empty() || has_anchor(&page, wanted))
 }
 
-fn without_spaces(code: &str) -> String {
-    code.split_whitespace().collect()
+/// `cargo xtask test --only guide` runs their code.
+#[test]
+fn a_guide_is_short_and_has_one_language() {
+    let guides = [("RUST", "rust"), ("CPP", "cpp"), ("CSHARP", "csharp")];
+    for (name, own) in guides {
+        let page = read(&path(&format!("docs/{name}.md")));
+        let words = page.split_whitespace().count();
+        assert!(words <= 3000, "{name} has {words} words");
+        for (_, language) in guides {
+            assert_eq!(page.contains(&format!("```{language}\n")), language == own, "{language} in {name}");
+        }
+    }
 }
 
+/// A word in backquotes is the tool's or the API's.
 #[test]
-fn the_code_of_the_tutorial_is_that_of_its_test() {
-    let page = read(&path("docs/SERVICES.md"));
-    let recipes = ["upgrade", "recipes"]
-        .map(|name| read(&path(&format!("rsl-core/src/testing/tests/{name}.rs"))))
-        .concat();
-    for (language, file) in [
-        ("```rust", "rsl-core/tests/services/manual.rs"),
-        ("```cpp", "compat-tests/cpp/guide.cc"),
-        ("```csharp", "csharp-bindings/Replicated/Guide/Program.cs"),
-    ] {
-        let tested = without_spaces(&(read(&path(file)) + &recipes));
-        let blocks = page.split(language).skip(1).map(|rest| rest.split_once("```").unwrap().0);
-        assert_ne!(blocks.clone().count(), 0);
-        for block in blocks {
-            assert!(tested.contains(&without_spaces(block)), "{file} lacks:{block}");
-        }
+fn the_pages_for_new_services_avoid_the_legacy_words() {
+    for name in ["RUST", "CPP", "CSHARP", "SERVICES"] {
+        let page = read(&path(&format!("docs/{name}.md"))).to_lowercase();
+        let prose = page.split('`').step_by(2).flat_map(|text| text.split(|c: char| !c.is_alphabetic()));
+        let legacy =
+            ["primary", "primaries", "secondary", "secondaries", "replica", "replicas", "decree", "decrees"];
+        let found: Vec<&str> = prose.filter(|word| legacy.contains(word)).collect();
+        assert!(found.is_empty(), "{name} says {found:?}");
     }
 }
 

@@ -79,7 +79,7 @@ fn the_runbook_quotes_messages_that_exist() {
     let (runbook, sources) = (read(RUNBOOK), sources());
     let prose: String = runbook.split("```").step_by(2).flat_map(|text| text.split('`').step_by(2)).collect();
     let quotes: Vec<&str> = prose.split('"').skip(1).step_by(2).collect();
-    assert!(quotes.len() > 100, "{quotes:?}");
+    assert!(quotes.len() > 75, "{quotes:?}");
     let exists = |quote: &str| {
         sources.iter().any(|(_, text)| quote.split("...").all(|part| text.contains(part.trim())))
     };

@@ -117,7 +117,8 @@ fn run_rest(steps: &mut Steps) {
         steps.run("headers for Windows", windows_headers::check_usual);
         check_features(steps);
         steps.run("alerts", test_alerts);
-        languages::add_guide_step(steps);
+        languages::guide::add_steps(steps);
+        languages::add_on_disk_steps(steps);
         install::check(steps);
         readme::add_steps(steps);
         steps.run("examples, built", examples::build);

@@ -14,7 +14,7 @@ use rsl_core::replicated::{Application, Member, Replicated, Settings, StartFailu
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
-use crate::manual::addresses;
+use crate::on_disk::addresses;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);

@@ -138,7 +138,7 @@ fn start(settings: Settings, table: &Arc<Table>) -> Result<Running, Fail> {
 
 /// Restores the state from the directory, joins the set, and stores a handle in `*replica`. It blocks for as
 /// long as the restore takes, and does not wait for other members. docs/SETTINGS.md lists the settings that
-/// the environment can override, and docs/FFI.md lists further settings.
+/// the environment can override, and docs/SERVICES.md lists further ones.
 ///
 /// Errors: `RSL_E_CONFIG` for an invalid setting, which the error text names as the caller spelled it. Any
 /// other failure to start gives `RSL_E_FAILED`.

@@ -23,6 +23,7 @@
 mod ageing;
 pub(crate) mod checked_load;
 pub(crate) mod cluster;
+pub(crate) mod guide;
 #[path = "../../../../rsl-core/tests/checked_load/history.rs"]
 pub(crate) mod history;
 mod large;
@@ -85,10 +86,15 @@ impl Program {
 
     /// The same for the project `csharp-bindings/Replicated/NAME`.
     fn csharp(name: &str, sdk: &Sdk, library: &Path) -> Result<Program> {
+        Program::csharp_in(&root().join("csharp-bindings/Replicated").join(name), name, sdk, library)
+    }
+
+    /// The same for a project in any directory.
+    fn csharp_in(project: &Path, name: &str, sdk: &Sdk, library: &Path) -> Result<Program> {
         let out = library.join("languages/dotnet");
         let mut build = sdk.msbuild();
         let sources = root().join("compat-tests/toolchain/offline/NuGet.Config");
-        build.arg("build").arg(root().join("csharp-bindings/Replicated").join(name));
+        build.arg("build").arg(project);
         // The step of the package runs the analyzers.
         build.args(["-nologo", "-v:q", "-c", "Release", "-p:RunAnalyzers=false", "-o"]).arg(&out);
         build.arg(format!("-p:RslOutput={}/languages/", compat_support::managed::output().display()));
@@ -138,22 +144,13 @@ fn build(sdk: &Sdk, speed: bool) -> Result<[Program; 3]> {
     ])
 }
 
-/// Runs the C++ and the C# of docs/SERVICES.md.
-fn follow_guide(sdk: &Sdk) -> Result<()> {
-    let (library, ports) = (native::library(false)?, lease(1)?);
-    let members = format!("1@127.0.0.1:{}", ports[0].first());
-    let of_host =
-        format!("--Logging:LogLevel:Default=None --Rsl:Directory=data --Rsl:Id=1 --Rsl:Members={members}");
-    for (program, arguments) in [
-        (Program::cpp("guide", &Build::new(Language::Cpp(17)), &library)?, format!("1 {members}")),
-        (Program::csharp("Guide", sdk, &library)?, of_host),
-    ] {
-        let directory = tempfile::tempdir()?;
-        let output = program.command().args(arguments.split(' ')).current_dir(&directory).output()?;
-        let is_right = output.status.success() && output.stdout == b"wrote 5\nread 5\nstored 6\nstored 7\n";
-        ensure!(is_right, "{}: {output:?}", program.language);
-    }
-    Ok(())
+/// Runs the example of a state on disk, in C++ or C#.
+fn check_on_disk(program: &Program) -> Result<Outcome> {
+    let (directory, ports) = (tempfile::tempdir()?, lease(1)?);
+    let member = format!("1@127.0.0.1:{}", ports[0].first());
+    let output = program.command().arg(member).current_dir(&directory).output()?;
+    ensure!(output.status.success() && output.stdout == b"stored 6\nstored 7\n", "{output:?}");
+    Ok(Outcome::check(true))
 }
 
 /// True when all went well.
@@ -192,9 +189,14 @@ pub(crate) fn age(percent: u32) -> Result<bool> {
     ageing::run(&programs, percent).map(|()| true)
 }
 
-/// The code of the guide, for `cargo xtask test`.
-pub(crate) fn add_guide_step(steps: &mut Steps) {
-    with_dotnet(steps, "manual: C++ and C#", |sdk| follow_guide(sdk).map(|()| Outcome::check(true)));
+/// The examples of a state on disk, for `cargo xtask test`.
+pub(crate) fn add_on_disk_steps(steps: &mut Steps) {
+    steps.run("manual: a state on disk in C++", || {
+        check_on_disk(&Program::cpp("on_disk", &Build::new(Language::Cpp(17)), &native::library(false)?)?)
+    });
+    with_dotnet(steps, "manual: a state on disk in C#", |sdk| {
+        check_on_disk(&Program::csharp("OnDisk", sdk, &native::library(false)?)?)
+    });
 }
 
 /// The checked load, for `cargo xtask test`.

@@ -1,4 +1,4 @@
-//! The worked upgrade of `docs/SERVICES.md`, and the mistakes that the tests of that page find.
+//! An upgrade that adds a field and drops another, and the mistakes that its tests find.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -8,17 +8,16 @@ use crate::common::output;
 
 const INTRODUCTION: &str = "# Settings
 
-Every setting has a default. Most services change only settings from the first table. The tables show the defaults for new services.
-`Replicated` uses those defaults. To change a setting, see [How to set them](#how-to-set-them).";
+The tables show the defaults of new services, which `Replicated` uses. The names say `primary` for the leader, and `vote` for a log entry.";
 
 const HOW_TO_SET: &str = r#"## How to set them
 
 | where | how |
 |---|---|
 | environment | Set `RSL_ELECTION_DELAY=3s`. A variable overrides the program's value. A ported service in Rust reads the variables only if it calls `Setup::environment`. `rsl replica` reads only `RSL_TRUST_NETWORK`. |
-| `Replicated` in Rust | Pass `("election_delay", "3 s")` to `Settings::named`, or write `election_delay = "3 s"` into your own TOML or YAML, because `Settings` implements `Deserialize`. Both also take [the member's own settings](FFI.md#settings-and-the-log), such as `id`. |
+| `Replicated` in Rust | Pass `("election_delay", "3 s")` to `Settings::named`, or write `election_delay = "3 s"` into your own TOML or YAML, and deserialize `Settings`. |
 | Rust | Call `setup.set("election_delay", "3 s")?`. Most settings also have their own method in `ConfigBuilder` or `Setup`, which `Settings::config` and `Settings::setup` reach. |
-| `Replicated` in C++ | Call `settings.set("election_delay", "3 s")`. C++ has [extra settings](FFI.md#settings-and-the-log), such as `id`. |
+| `Replicated` in C++ | Call `settings.set("election_delay", "3 s")`. |
 | `Replicated` in C# | Write `"ElectionDelay": "3 s"` into the configuration section that you pass to `AddReplicated`. |
 | C | Call `rsl_machine_set(machine, "election_delay", "3 s")` before `rsl_machine_initialize`. |
 | a state machine in C++ or C# | Call `machine.SetRSLSetting("election_delay", "3 s")` before `Initialize`. |
@@ -35,24 +34,17 @@ const HOW_TO_SET: &str = r#"## How to set them
 - No variable weakens the TLS or the secret of a program. If the program turns one of them on, the replica ignores its variables and
   `RSL_TRUST_RDMA_NETWORK`, with a warning. Nor does a variable override a `tls_` setting that the program has set. `RSL_KNOWN_BY_CERTIFICATE`
   does apply, because only the operator knows whether the network rewrites addresses.
-- A process with members of several sets can ignore the variables: call `ignore_environment` on `Settings` or `Setup`. `Replicated` in C++ and
-  C# has a setting of that name. `TestSet` always ignores them."#;
+- `ignore_environment`, among [a member's own settings](SERVICES.md#the-settings-of-a-member) or on `Setup`, turns the variables off. `TestSet` always ignores them."#;
 
-const PORTED: &str = "A ported service is one that was written for the legacy library. It keeps that library's defaults. In Rust,
-`Setup::new` selects those defaults too. The defaults for new services require a set without legacy members. To select them in Rust, call
-both `Setup::for_new_service` and `ConfigBuilder::for_new_service`. In C++ and C#, call `UseRSLNewServiceDefaults`. With `rsl replica`, pass
-`--new-service`. Once its last legacy member is gone, a ported service can call `UseRSLFastDefaults`. That call selects only the new
-defaults that need no change to your callbacks.
+const PORTED: &str = "A service that was written for the legacy library keeps its defaults, as does `Setup::new` in Rust. Without legacy members, it can
+[select faster ones, or all those of new services](FFI.md#settings). In Rust, call both `Setup::for_new_service` and `ConfigBuilder::for_new_service`.
+With `rsl replica`, pass `--new-service`.
 
-These settings concern callbacks, or members that still run the legacy library.";
+These settings concern callbacks, or legacy members.";
 
 /// The headings in their order, each with the text before its table.
 const GROUPS: [(Group, &str, &str); 8] = [
-    (
-        Group::First,
-        "The ten that you may need",
-        "The primary is the member that `Replicated` calls the leader, and the secondaries are its followers.",
-    ),
+    (Group::First, "The ten that you may need", "Most services change no others."),
     (
         Group::Tls,
         "TLS",
@@ -80,8 +72,7 @@ const GROUPS: [(Group, &str, &str); 8] = [
 
 const OTHER_NAMES_HEAD: &str = "## Defaults of ported services, and other names
 
-These settings have a different default in ported services, or also have an older name. If you use a name that ends in `Sec`, `MB` or `GB`,
-write the value without a unit.
+A default is listed where it differs. With a name that ends in `Sec`, `MB` or `GB`, write the value without a unit.
 
 | name | default of ported services | other name |
 |---|---|---|";
@@ -105,7 +96,7 @@ fn page() -> String {
     for (group, heading, text) in GROUPS {
         let rows: String = ALL.iter().filter(|setting| setting.group == group).map(row).collect();
         parts.push(format!(
-            "## {heading}\n\n{text}\n\n| name | default | limits | meaning |\n|---|---|---|---|{rows}"
+            "## {heading}\n\n{text}\n\n| name | default (limits) | meaning |\n|---|---|---|{rows}"
         ));
         if group == Group::First {
             parts.push(HOW_TO_SET.to_owned());
@@ -129,13 +120,14 @@ fn row(setting: &Setting) -> String {
         (Group::Ported, Some(new)) => format!("{}; {new} in new services", setting.default),
         (_, new) => or_not_set(new.unwrap_or(setting.default)).to_owned(),
     };
-    let limits = setting.range.map(|(low, high)| format!("{low} to {high}")).unwrap_or_default();
-    format!("\n| `{}` | {default} | {limits} | {} |", setting.name, setting.about())
+    let limits = setting.range.map(|(low, high)| format!(" ({low} to {high})")).unwrap_or_default();
+    format!("\n| `{}` | {default}{limits} | {} |", setting.name, setting.about())
 }
 
 fn other_names_row(setting: &Setting) -> String {
     let other = setting.other_name.map(|name| format!("`{name}`")).unwrap_or_default();
-    format!("\n| `{}` | {} | {other} |", setting.name, or_not_set(setting.default))
+    let default = if setting.for_new_services.is_some() { or_not_set(setting.default) } else { "" };
+    format!("\n| `{}` | {default} | {other} |", setting.name)
 }
 
 const fn or_not_set(default: &str) -> &str {

@@ -1,9 +1,10 @@
-// The C++ of docs/SERVICES.md. `compat-tests/tests/files/manual.rs` checks that the page shows this code.
+// A state on disk, which begins with the backup of a state in memory.
+//   on_disk 1@127.0.0.1:4000
 #include <fstream>
 #include <iomanip>
+#include <iostream>
 #include <map>
 
-#include <iostream>
 #include <rsl_replicated.h>
 
 struct Sum {
@@ -69,21 +70,12 @@ struct Stored {
 };
 
 int main(int, char** words) {
-    rsl::Settings settings{{"directory", "data"}, {"id", words[1]}, {"members", words[2]}};
-    auto sum = rsl::Replicated<Sum>::start(settings).value(); // or throws the reason
-    std::cout << "wrote " << sum.write(5).get() << std::endl;
-    std::cout << "read " << sum.read([](const Sum& state) { return state.total; }).get() << std::endl;
-
-    rsl::serve_metrics("127.0.0.1:0").value(); // gives the port
+    rsl::Settings settings{{"directory", "data"}, {"id", "1"}, {"members", words[1]}};
+    auto sum = rsl::Replicated<Sum>::start(settings).value();
+    sum.write(5).get();
     sum.backup("sum.backup").get();
-
-    rsl::TestSet<Sum> set(3);
-    set.write(5);
-    set.stop(set.leader());
-    if (set.write(2) != 7) throw std::runtime_error("a write is lost");
-
-    // The backup of a state in memory becomes a state on disk.
     sum.stop();
+
     rsl::restore_backup("sum.backup", settings.set("directory", "stored")).value();
     for (int start = 0; start < 2; ++start) {
         std::cout << "stored " << rsl::Replicated<Stored>::start(settings)->write(1).get() << std::endl;

@@ -1,55 +1,17 @@
-//! The service of `docs/SERVICES.md`, step by step. `compat-tests/tests/files/manual.rs` checks that the page
-//! shows this code.
+//! A small state on disk, which keeps a sum in one file.
 
 #![cfg(all(unix, feature = "testing", feature = "tls", feature = "metrics-server"))]
 
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
-
-use rsl_core::replicated::Application;
-
-/// As in the README.
-#[derive(Default, serde::Serialize, serde::Deserialize)]
-struct Sum(u64);
-
-impl Application for Sum {
-    type Command = u64;
-    type Answer = u64;
-
-    fn apply(&mut self, more: u64) -> u64 {
-        self.0 += more;
-        self.0
-    }
-
-    rsl_core::serde_state!(Sum);
-}
-
-// One member, and five.
-
-use rsl_core::replicated::{Member, Replicated, Settings, StoreResult};
-use std::{path::Path, time::Duration};
-
-fn settings(data: &Path, id: &str, addresses: &[String]) -> StoreResult<Settings> {
-    let members = (1..).zip(addresses).map(|(id, at)| Member::new(&format!("{id}"), at));
-    let members: Vec<Member> = members.collect::<Result<_, _>>()?;
-    Ok(Settings::new(data, id, &members)?)
-}
-
-#[tokio::main]
-async fn main() -> StoreResult<()> {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let (id, addresses) = arguments.split_first().ok_or("usage: ID ADDRESS...")?;
-    let data = Path::new("data");
-    let sum = Replicated::start(settings(data, id, addresses)?, Sum::default).await?;
-    println!("wrote {}", sum.write_anywhere(&5, Duration::from_secs(60)).await?);
-    println!("read {}", sum.read(|sum| sum.0).await?);
-    Err(format!("ended: {:?}", sum.ended().await).into())
-}
-
-// A state on disk.
-
-use rsl_core::replicated::{Batch, DiskApplication, Notes, Snapshot};
+use std::collections::BTreeMap;
+use std::fs;
 use std::io::{self, Read, Write};
-use std::{collections::BTreeMap, fs, path::PathBuf};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rsl_core::replicated::{
+    Batch, DiskApplication, Member, Notes, Replicated, Settings, Snapshot, StoreResult,
+};
 
 struct Stored {
     sum: u64,
@@ -124,20 +86,9 @@ pub(crate) fn addresses(count: u8) -> Vec<String> {
 }
 
 async fn start_stored(data: &Path, id: &str, addresses: &[String]) -> StoreResult<Service> {
-    let store = open(data.join(format!("store-{id}")))?;
-    let sum = Replicated::start_on_disk(settings(data, id, addresses)?, store).await?;
-    Ok(sum)
-}
-
-async fn one_member_continues_after_a_restart(data: &Path) -> StoreResult<()> {
-    let (id, addresses) = ("1", &addresses(1));
-    for expected in [5, 10] {
-        let sum = Replicated::start(settings(data, id, addresses)?, Sum::default).await?;
-        assert_eq!(sum.write_anywhere(&5, WRITE_TIMEOUT).await?, expected);
-        assert_eq!(sum.read(|sum| sum.0).await?, expected);
-        sum.shutdown().await;
-    }
-    Ok(())
+    let members = (1..).zip(addresses).map(|(id, at)| Member::new(&format!("{id}"), at));
+    let settings = Settings::new(data, id, &members.collect::<Result<Vec<_>, _>>()?)?;
+    Ok(Replicated::start_on_disk(settings, open(data.join(format!("store-{id}")))?).await?)
 }
 
 async fn five_members_with_tls_metrics_and_a_backup(data: &Path) -> StoreResult<()> {
@@ -185,10 +136,10 @@ async fn five_members_with_tls_metrics_and_a_backup(data: &Path) -> StoreResult<
 
 /// It switches TLS on for the whole process, and counts the replicas there.
 #[test]
-fn the_steps_of_the_manual_work() {
+fn a_store_serves_with_tls_and_metrics_and_is_restored() {
     crate::child::in_child(&[], async {
         let data = tempfile::tempdir().unwrap();
-        one_member_continues_after_a_restart(&data.path().join("one")).await.unwrap();
+
         five_members_with_tls_metrics_and_a_backup(&data.path().join("five")).await.unwrap();
     });
 }
