@@ -326,6 +326,86 @@ fn a_stream_continues_after_the_decrees_that_it_has_read() {
     unsafe { rsl_replica_free(replica) };
 }
 
+/// What a subscriber gets for one command: its bytes, its answer, and the position after it.
+type Change = (Vec<u8>, Vec<u8>, rsl_position);
+
+/// The changes of one call of a subscription, and the position from which it continues.
+fn subscribe(replica: *const rsl_replica, from: Option<&rsl_position>) -> (Vec<Change>, rsl_position) {
+    type Update = (i32, Vec<Change>, rsl_position);
+    unsafe extern "C" fn copy(ctx: *mut c_void, outcome: *const rsl_outcome) {
+        // SAFETY: the context is a sender that this call owns, and the library passes a valid outcome.
+        unsafe {
+            let (sender, outcome) = (Box::from_raw(ctx.cast::<mpsc::Sender<Update>>()), *outcome);
+            let change = |at| {
+                let (command, answer) = (*outcome.commands.add(at), *outcome.answers.add(at));
+                let command = std::slice::from_raw_parts(command.bytes, command.len).to_vec();
+                let answer = std::slice::from_raw_parts(answer.bytes, answer.len).to_vec();
+                (command, answer, *outcome.next_positions.add(at))
+            };
+            let changes = (0..outcome.command_count).map(change).collect();
+            sender.send((outcome.code, changes, outcome.position)).unwrap();
+        }
+    }
+    let (sender, updates) = mpsc::channel::<Update>();
+    let (from, ctx) = (from.map_or(null(), std::ptr::from_ref), Box::into_raw(Box::new(sender)).cast());
+    // SAFETY: the pointers are valid.
+    assert_eq!(unsafe { rsl_replica_subscribe(replica, from, 60_000, Some(read), Some(copy), ctx) }, RSL_OK);
+    let (code, changes, next) = updates.recv().unwrap();
+    assert_eq!(code, RSL_OUTCOME_OK);
+    (changes, next)
+}
+
+#[test]
+fn a_subscription_continues_after_any_command_of_a_long_batch() {
+    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let replica = start(&application(&seen), &directory, USUAL).unwrap();
+    assert_eq!(outcome(&begin(|| (), |ctx| write(replica, b"before", ctx))).0, RSL_OUTCOME_OK);
+    let (_, first) = subscribe(replica, None);
+    let commands: Vec<_> = (0..1500_u32).map(|number| number.to_le_bytes().to_vec()).collect();
+    assert_eq!(outcome(&begin(|| (), |ctx| write(replica, &commands[0], ctx))).0, RSL_OUTCOME_OK);
+    let rest: Vec<_> =
+        commands[1..].iter().map(|bytes| rsl_slice { bytes: bytes.as_ptr(), len: 4 }).collect();
+    // SAFETY: the pointers are valid.
+    let many =
+        |ctx| unsafe { rsl_replica_write_many(replica, rest.as_ptr(), rest.len(), 0, Some(done), ctx) };
+    assert_eq!(outcome(&begin(|| (), many)).0, RSL_OUTCOME_OK);
+    // A read waits until the stream has the last batch too.
+    subscribe(replica, None);
+
+    let commands_from = |from| -> Vec<_> {
+        subscribe(replica, Some(from)).0.into_iter().map(|(command, ..)| command).collect()
+    };
+    let (changes, next) = subscribe(replica, Some(&first));
+    assert!(changes.iter().all(|(_, answer, _)| *answer == RSL_E_REENTRANT.to_ne_bytes()));
+    assert_eq!(commands_from(&first), commands[..1024]);
+    assert_eq!(commands_from(&next), commands[1024..]);
+    for at in [0, 1, 700, 1023] {
+        assert_eq!(commands_from(&changes[at].2), commands[at + 1..commands.len().min(at + 1025)]);
+    }
+    // SAFETY: it is a handle.
+    unsafe { rsl_replica_free(replica) };
+}
+
+/// A lease confirms a read at once, while the caller is still inside the function that begins it.
+#[test]
+fn a_read_under_a_lease_runs_on_the_completion_thread() {
+    static READERS: Mutex<Vec<Option<String>>> = Mutex::new(Vec::new());
+    unsafe extern "C" fn note_thread(_: *mut c_void, _: *const c_void) {
+        READERS.lock().push(std::thread::current().name().map(str::to_owned));
+    }
+    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let replica = start(&application(&seen), &directory, ("read_lease", "2s")).unwrap();
+    assert_eq!(outcome(&begin(|| (), |ctx| write(replica, b"a", ctx))).0, RSL_OUTCOME_OK);
+    for _ in 0..100 {
+        // SAFETY: the handle lives until the end of the test.
+        let call = |ctx| unsafe { rsl_replica_read(replica, Some(note_thread), Some(done), ctx) };
+        assert_eq!(outcome(&begin(|| (), call)).0, RSL_OUTCOME_OK);
+    }
+    assert_eq!(*READERS.lock(), vec![Some("rsl calls".to_owned()); 100]);
+    // SAFETY: it is a handle.
+    unsafe { rsl_replica_free(replica) };
+}
+
 #[test]
 fn a_failure_ends_its_member_and_reaches_its_log_alone() {
     let (seen, directories) =

@@ -1,5 +1,6 @@
 // The calls of a member, other than writes and the stream.
 
+using System.Runtime.CompilerServices;
 using System.Runtime.InteropServices;
 using Rsl.Interop;
 using static Rsl.Interop.Marshalling;
@@ -120,8 +121,27 @@ internal abstract partial class Replica
             static (handle, context) => Native.rsl_replica_read(handle, Call.ReadCallback, Call.DoneCallback, context),
             token);
 
+    /// <summary>Makes a read that blocks. Without an age, the state may be of any age.</summary>
+    private protected unsafe void RunReader(IReader reader, uint? maxAgeMs)
+    {
+        // The garbage collector updates this variable and never moves it, so the read needs no GCHandle.
+        nint context = (nint)Unsafe.AsPointer(ref reader);
+        try
+        {
+            int status = maxAgeMs is uint age
+                ? Native.rsl_replica_read_recent(Handle, age, Call.BlockingReadCallback, context)
+                : Native.rsl_replica_read_local(Handle, Call.BlockingReadCallback, context);
+            Errors.Check(status, Application);
+        }
+        catch (ObjectDisposedException error)
+        {
+            throw Translate(error);
+        }
+        GC.KeepAlive(reader);
+    }
+
     /// <summary>Makes a call whose callbacks fill an object before it returns.</summary>
-    private protected T CallAndCollect<T>(T target, Func<ReplicaHandle, nint, int> call)
+    private T CallAndCollect<T>(T target, Func<ReplicaHandle, nint, int> call)
         where T : class
     {
         nint context = AllocContext(target);
@@ -192,12 +212,16 @@ internal sealed class Replica<TState>(Application application, object? owner = n
     public T ReadRecent<T>(TimeSpan maxAge, Func<TState, T> read)
     {
         ArgumentOutOfRangeException.ThrowIfLessThan(maxAge, TimeSpan.Zero);
-        uint age = (uint)Math.Min(maxAge.TotalMilliseconds, uint.MaxValue);
-        return CallAndCollect(ReaderOf(read), (handle, context) => Native.rsl_replica_read_recent(handle, age, Call.ReadCallback, context)).Take();
+        return ReadHere(ReaderOf(read), (uint)Math.Min(maxAge.TotalMilliseconds, uint.MaxValue));
     }
 
-    public T ReadLocal<T>(Func<TState, T> read) =>
-        CallAndCollect(ReaderOf(read), static (handle, context) => Native.rsl_replica_read_local(handle, Call.ReadCallback, context)).Take();
+    public T ReadLocal<T>(Func<TState, T> read) => ReadHere(ReaderOf(read), maxAgeMs: null);
 
     private static Reader<TState, T> ReaderOf<T>(Func<TState, T> read) => new(read ?? throw new ArgumentNullException(nameof(read)));
+
+    private T ReadHere<T>(Reader<TState, T> reader, uint? maxAgeMs)
+    {
+        RunReader(reader, maxAgeMs);
+        return reader.Take();
+    }
 }

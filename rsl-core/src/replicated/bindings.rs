@@ -1,6 +1,7 @@
 //! Functions that the C ABI needs in addition to the public API. An application that uses the C ABI is chosen
 //! at run time, and its commands are plain bytes.
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use tokio::sync::watch;
 use super::machine::Machine;
 use super::state::Typed;
 use super::{
-    Applied, Batch, Codec, Notes, Position, Progress, ReadError, Replicable, Replicated, Settings,
-    StartFailure, Stream, StreamError, WriteError,
+    Batch, Codec, Notes, Position, Progress, ReadError, Replicable, Replicated, Settings, StartFailure,
+    Stream, StreamError, WriteError,
 };
 use crate::metrics::Health;
 use crate::node::replicated::Kind;
@@ -18,8 +19,10 @@ use crate::replica::StopReason;
 use crate::replica::shared::Replicas;
 
 pub use super::budget::Budget;
+pub use super::handle::read::Confirmed;
 pub use super::keys::with_request;
 pub use super::named::{for_restore, for_test_set, make_store};
+pub use super::stream::{EncodedCommand, Portion};
 pub use crate::node::replicated::{Key, Objects, ValueCheck, note_unknown_value};
 pub use crate::runtime::service_threads::{Stopwatch, service_thread, set_service_stack};
 pub use crate::storage::StoreLock;
@@ -108,14 +111,16 @@ pub fn write_keyed<A: Replicable>(
     member.forward(Kind::Keyed(key), command, timeout)
 }
 
-/// Like [`Stream::next`], but returns the answer in encoded form.
+/// Like [`Stream::next`], but returns up to `limit` commands with their answers, and neither decodes nor
+/// copies them.
 ///
 /// # Errors
 /// Like [`Stream::next`].
-pub async fn next<A: Replicable>(
+pub async fn next_portion<A: Replicable>(
     stream: &mut Stream<A>,
-) -> Result<(Applied<A::Command>, Option<Vec<u8>>), StreamError> {
-    stream.next_with_answer().await
+    limit: NonZeroUsize,
+) -> Result<Portion, StreamError> {
+    stream.next_portion(limit).await
 }
 
 /// The position from which a [subscription](Replicated::subscribe) can continue this stream.
@@ -150,16 +155,26 @@ pub fn progress<A: Replicable>(member: &Replicated<A>) -> watch::Receiver<Progre
     member.progress()
 }
 
-/// Like [`Replicated::read`], but also returns a position. A stream that starts there yields the commands
-/// that were applied after the read.
+/// The first half of [`Replicated::read`], which waits until the state is current. It calls no code of the
+/// application, so any thread may begin it.
 ///
 /// # Errors
 /// Like [`Replicated::read`].
-pub async fn read<A: Replicable, R>(
+pub async fn confirm<A: Replicable>(member: &Replicated<A>) -> Result<Confirmed, ReadError> {
+    member.confirm().await
+}
+
+/// The second half of [`Replicated::read`], which takes the result of [`confirm`]. It also returns a
+/// position. A stream that starts there yields the commands that were applied after the read.
+///
+/// # Errors
+/// Like [`Replicated::read`].
+pub fn read<A: Replicable, R>(
     member: &Replicated<A>,
+    confirmed: Confirmed,
     read: impl FnOnce(&A) -> R,
-) -> Result<(R, Position), ReadError> {
-    member.read_state(|state| (read(&state.application().0), state.next_position())).await
+) -> impl Future<Output = Result<(R, Position), ReadError>> {
+    member.read_after(Some(confirmed), |state| (read(&state.application().0), state.next_position()))
 }
 
 /// Calls `then` once the member has ended without being asked to. It has then released its member directory,

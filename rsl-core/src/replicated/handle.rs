@@ -1,6 +1,6 @@
 //! The handle of a replicated application: writes, roles and the shutdown.
 
-mod read;
+pub(super) mod read;
 mod start;
 
 use std::fmt;

@@ -1,9 +1,12 @@
 //! The stream of applied commands, through which a service follows the changes of its state.
 //!
 //! A member keeps its most recent decrees in memory. A [`Stream`] is a position in that buffer. It decodes a
-//! few commands ahead, and waits for the member's progress when it reaches the end.
+//! few commands ahead, and waits for the member's progress when it reaches the end. A binding decodes
+//! commands itself, so it takes them as a [`Portion`] instead.
 
 use std::collections::VecDeque;
+use std::num::NonZeroUsize;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -11,11 +14,11 @@ use tokio::sync::watch;
 
 use super::positions::SetHash;
 use super::request::decode;
-use super::{Position, Progress, ReadError, Replicable, Replicated};
+use super::{Codec, Position, Progress, ReadError, Replicable, Replicated};
 use crate::node::replicated::AppliedDecree;
 
-/// The number of commands that a stream decodes at once. The C ABI creates a new stream each time it fetches
-/// some commands, so decoding a whole long batch would waste work.
+/// The number of commands that a stream decodes at once. Decoding a whole long batch would delay its first
+/// command.
 const DECODED_AHEAD: usize = 128;
 
 /// A command that was applied.
@@ -50,6 +53,71 @@ pub enum StreamError {
     TimedOut,
 }
 
+/// Consecutive commands of a stream, which stay in the log entries that the member has applied.
+#[derive(Debug, Default)]
+pub struct Portion {
+    parts: Vec<Part>,
+    command_count: usize,
+    set_hash: Option<SetHash>,
+}
+
+/// The commands that a portion has from one log entry.
+#[derive(Debug)]
+struct Part {
+    entry: Arc<AppliedDecree>,
+    positions: Range<Position>,
+}
+
+/// A command of a [`Portion`].
+#[derive(Debug)]
+pub struct EncodedCommand<'a> {
+    /// The command, with its position and time.
+    pub applied: Applied<&'a [u8]>,
+    /// `None` if there is no command, or if its answer cannot be encoded.
+    pub answer: Option<&'a [u8]>,
+    /// The position from which a [subscription](Replicated::subscribe) continues after this command.
+    pub next: Position,
+}
+
+impl Portion {
+    /// The number of commands.
+    #[must_use]
+    pub const fn command_count(&self) -> usize {
+        self.command_count
+    }
+
+    /// Calls `take` for each command, in log order.
+    pub fn for_each<'a>(&'a self, mut take: impl FnMut(EncodedCommand<'a>)) {
+        for Part { entry, positions } in &self.parts {
+            let time = entry.time().system();
+            let mut commands = entry.commands(positions.start).peekable();
+            while let Some((position, command)) = commands.next_if(|(position, _)| *position < positions.end)
+            {
+                let next = commands.peek().map_or(positions.end, |(position, _)| *position);
+                take(EncodedCommand {
+                    applied: Applied { position, time, command },
+                    answer: entry.answer(position.index),
+                    next: self.set_hash.map_or(next, |hash| hash.encode_into(next)),
+                });
+            }
+        }
+    }
+
+    /// Adds the commands of `entry` that begin at `from`, until the portion has `limit` of them. Returns the
+    /// position from which the stream continues.
+    fn add(&mut self, entry: Arc<AppliedDecree>, from: Position, limit: usize) -> Position {
+        let mut commands = entry.commands(from);
+        let count = commands.by_ref().take(limit - self.command_count).count();
+        let end = commands.next().map_or(entry.next_position(), |(position, _)| position);
+        drop(commands);
+        if count > 0 {
+            self.command_count += count;
+            self.parts.push(Part { entry, positions: from..end });
+        }
+        end
+    }
+}
+
 /// A stream of the commands that a member applies. It yields each command once, in log order.
 pub struct Stream<A: Replicable> {
     replicated: Replicated<A>,
@@ -77,55 +145,101 @@ impl<A: Replicable> Stream<A> {
     /// # Errors
     /// When the reader is too slow, this member is cut off, or the replica has ended.
     pub async fn next(&mut self) -> Result<Applied<A::Command>, StreamError> {
-        // A position of another set, such as one from before a restore, means nothing in this log.
+        self.check_set()?;
+        let mut has_waited = false;
+        loop {
+            if let Some(applied) = self.ready.pop_front() {
+                return Ok(applied);
+            }
+            let entry = self.next_entry(&mut has_waited).await?;
+            self.decode_ahead(entry);
+        }
+    }
+
+    /// Like [`next`](Self::next), with the answer if that can be decoded.
+    pub(super) async fn next_with_answer(
+        &mut self,
+    ) -> Result<(Applied<A::Command>, Option<A::Answer>), StreamError> {
+        let applied = self.next().await?;
+        self.check_answers()?;
+        let answer = self.current_entry.as_ref().and_then(|entry| entry.answer(applied.position.index));
+        Ok((applied, answer.and_then(|bytes| Codec::decode(bytes).ok())))
+    }
+
+    /// Waits for the next command, and returns it with those that are already applied after it, up to `limit`
+    /// in all. Dropping the future loses no command.
+    pub(super) async fn next_portion(&mut self, limit: NonZeroUsize) -> Result<Portion, StreamError> {
+        self.check_set()?;
+        self.next_to_decode = self.position();
+        self.ready.clear();
+
+        let mut portion = Portion::default();
+        let mut has_waited = false;
+        while portion.command_count < limit.get() {
+            let entry = if portion.command_count == 0 {
+                self.next_entry(&mut has_waited).await?
+            } else if let Ok(Some(entry)) = self.find_entry() {
+                entry
+            } else {
+                // If this is an error, the next call returns it.
+                break;
+            };
+            self.next_to_decode = portion.add(entry, self.next_to_decode, limit.get());
+        }
+        self.check_answers()?;
+        portion.set_hash = self.replicated.set_hash();
+        Ok(portion)
+    }
+
+    /// A position of another set, such as one from before a restore, means nothing in this log.
+    fn check_set(&mut self) -> Result<(), StreamError> {
         if self.set_hash.is_some() && self.set_hash != self.replicated.set_hash() {
             return Err(StreamError::FellBehind {
                 oldest: self.replicated.inner.machine.core.recent().oldest(),
             });
         }
         self.set_hash = None;
+        Ok(())
+    }
 
-        // Wait at least once before reporting a timeout. Otherwise a caller that retries would get the next
-        // timeout immediately.
-        let mut has_waited = false;
+    /// The answers of a member that has diverged cannot be trusted. `FellBehind` makes the subscriber read
+    /// the state again once the member is repaired.
+    fn check_answers(&self) -> Result<(), StreamError> {
+        if self.replicated.inner.replica.shared().progress.is_refuted() {
+            return Err(StreamError::FellBehind { oldest: self.next_to_decode });
+        }
+        Ok(())
+    }
+
+    /// The first applied log entry that does not end before `next_to_decode`.
+    fn find_entry(&self) -> Result<Option<Arc<AppliedDecree>>, StreamError> {
+        // Prefer the log entry that the stream already holds. The member may have evicted that entry from its
+        // buffer of recent commands.
+        let found = match &self.current_entry {
+            Some(entry) if self.next_to_decode < entry.next_position() => Ok(Some(Arc::clone(entry))),
+            Some(_) | None => self.replicated.inner.machine.core.recent().find(self.next_to_decode),
+        };
+        found.map_err(|oldest| StreamError::FellBehind { oldest })
+    }
+
+    /// Waits until [`find_entry`](Self::find_entry) has a result. It reports a timeout only once the call
+    /// `has_waited`. Otherwise a caller that retries would get the next timeout immediately.
+    async fn next_entry(&mut self, has_waited: &mut bool) -> Result<Arc<AppliedDecree>, StreamError> {
         loop {
-            if let Some(applied) = self.ready.pop_front() {
-                return Ok(applied);
-            }
             // Read this before the search, so that the commands from before the end are still delivered.
             let has_ended = self.progress.borrow_and_update().has_ended;
-            // Prefer the log entry that the stream already holds. The member may have evicted that entry from
-            // its buffer of recent commands.
-            let found = match &self.current_entry {
-                Some(entry) if self.next_to_decode < entry.next_position() => Ok(Some(Arc::clone(entry))),
-                Some(_) | None => self.replicated.inner.machine.core.recent().find(self.next_to_decode),
-            };
-            match found.map_err(|oldest| StreamError::FellBehind { oldest })? {
-                Some(entry) => self.decode_ahead(entry),
+            match self.find_entry()? {
+                Some(entry) => return Ok(entry),
                 None if has_ended => return Err(StreamError::Stopped),
-                None if has_waited && self.replicated.inner.machine.freshness.is_cut_off() => {
+                None if *has_waited && self.replicated.inner.machine.freshness.is_cut_off() => {
                     return Err(StreamError::TimedOut);
                 }
                 None => {
                     self.progress.changed().await.map_err(|_| StreamError::Stopped)?;
-                    has_waited = true;
+                    *has_waited = true;
                 }
             }
         }
-    }
-
-    /// Like [`next`](Self::next), with the encoded answer.
-    pub(super) async fn next_with_answer(
-        &mut self,
-    ) -> Result<(Applied<A::Command>, Option<Vec<u8>>), StreamError> {
-        let applied = self.next().await?;
-        if self.replicated.inner.replica.shared().progress.is_refuted() {
-            // This member has diverged, so its answers cannot be trusted. `FellBehind` makes the subscriber
-            // read the state again once the member is repaired.
-            return Err(StreamError::FellBehind { oldest: self.next_to_decode });
-        }
-        let answer = self.current_entry.as_ref().and_then(|entry| entry.answer(applied.position.index));
-        Ok((applied, answer.map(<[u8]>::to_vec)))
     }
 
     /// Returns the position at which a new stream can resume this stream. The position also advances past

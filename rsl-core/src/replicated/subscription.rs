@@ -4,7 +4,7 @@
 use std::fmt;
 
 use super::positions::SetHash;
-use super::{Applied, Codec, Position, ReadError, Replicable, Replicated, Stream, StreamError};
+use super::{Applied, Position, ReadError, Replicable, Replicated, Stream, StreamError};
 
 /// What a [`Subscription`] yields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,9 +45,7 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
         }
         if let Some(stream) = &mut self.stream {
             match stream.next_with_answer().await {
-                Ok((applied, answer)) => {
-                    return Ok(Update::Applied(applied, answer.and_then(|bytes| Codec::decode(&bytes).ok())));
-                }
+                Ok((applied, answer)) => return Ok(Update::Applied(applied, answer)),
                 Err(StreamError::FellBehind { .. }) => self.stream = None,
                 Err(StreamError::Stopped) => return Err(ReadError::Stopped),
                 Err(StreamError::TimedOut) => return Err(ReadError::TimedOut),

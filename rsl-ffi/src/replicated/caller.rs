@@ -9,12 +9,12 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use async_task::Runnable;
-use rsl_core::replicated::bindings::{Stopwatch, service_thread};
-use rsl_core::replicated::{Applied, ChangeError, Leader, Position, ReadError, StreamError, WriteError};
+use rsl_core::replicated::bindings::{EncodedCommand, Portion, Stopwatch, service_thread};
+use rsl_core::replicated::{ChangeError, Leader, Position, ReadError, StreamError, WriteError};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot};
 
-use super::application::{AnswerBytes, Command, Table, microseconds};
+use super::application::{AnswerBytes, Table, microseconds};
 use super::callback::{Inside, Opaque};
 use super::turns::{Kind, Turns};
 use super::types::*;
@@ -34,6 +34,14 @@ struct Thread {
     stopwatch: Arc<Stopwatch>,
     /// Dropping this sender ends the thread.
     _alive: oneshot::Sender<()>,
+}
+
+/// Where a call is polled for the first time. Every later poll is on the completion thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Start {
+    /// The completion thread then wakes only when the replica has answered.
+    OnCallingThread,
+    OnCompletionThread,
 }
 
 /// The completion callback of one call, and its context.
@@ -60,22 +68,11 @@ impl Done {
         let leader = outcome.leader.as_ref();
         let id = leader.and_then(|leader| to_c_string(&leader.id.to_string()));
         let address = leader.and_then(|leader| to_c_string(&leader.client_address));
-        let to_c_command = |applied: &Applied<Command>| rsl_command {
-            bytes: applied.command.as_ref().map_or(std::ptr::null(), |command| command.bytes.as_ptr()),
-            len: applied.command.as_ref().map_or(0, |command| command.bytes.len()),
-            position: applied.position.into(),
-            time_us: microseconds(applied.time),
-        };
-        let commands: Vec<_> = outcome.commands.iter().map(to_c_command).collect();
-        let to_c_answer = |answer: &Option<AnswerBytes>| rsl_slice {
-            bytes: answer.as_ref().map_or(std::ptr::null(), |answer| answer.0.as_ptr()),
-            len: answer.as_ref().map_or(0, |answer| answer.0.len()),
-        };
-        let answers: Vec<_> = outcome.answers.iter().map(to_c_answer).collect();
+        let Lists { commands, answers, next_positions } = Lists::of(outcome);
         let outcome = rsl_outcome {
             answers: answers.as_ptr(),
             answer_count: answers.len(),
-            next_positions: outcome.next_positions.as_ptr(),
+            next_positions: next_positions.as_ptr(),
             progress: outcome.progress.as_deref().map_or(std::ptr::null(), std::ptr::from_ref),
             code: outcome.code,
             is_not_executed: outcome.is_not_executed.into(),
@@ -92,6 +89,41 @@ impl Done {
         // SAFETY: the application has supplied the function and its context for this one call. The outcome's
         // data lives until the function returns.
         Inside::Completion.call(|| unsafe { (self.callback)(self.ctx.get(), &raw const outcome) });
+    }
+}
+
+/// The arrays of an `rsl_outcome`. They point into an `Outcome`.
+#[derive(Default)]
+struct Lists {
+    commands: Vec<rsl_command>,
+    answers: Vec<rsl_slice>,
+    next_positions: Vec<rsl_position>,
+}
+
+impl Lists {
+    fn of(outcome: &Outcome) -> Lists {
+        let lend = |bytes: Option<&[u8]>| rsl_slice {
+            bytes: bytes.map_or(std::ptr::null(), <[u8]>::as_ptr),
+            len: bytes.map_or(0, <[u8]>::len),
+        };
+        let Some(portion) = &outcome.commands else {
+            let answers = outcome.answers.iter().map(|answer| lend(Some(&answer.0))).collect();
+            return Lists { answers, ..Lists::default() };
+        };
+        let count = portion.command_count();
+        let mut lists = Lists {
+            commands: Vec::with_capacity(count),
+            answers: Vec::with_capacity(count),
+            next_positions: Vec::with_capacity(count),
+        };
+        portion.for_each(|EncodedCommand { applied, answer, next }| {
+            let rsl_slice { bytes, len } = lend(applied.command);
+            let time_us = microseconds(applied.time);
+            lists.commands.push(rsl_command { bytes, len, position: applied.position.into(), time_us });
+            lists.answers.push(lend(answer));
+            lists.next_positions.push(next.into());
+        });
+        lists
     }
 }
 
@@ -139,6 +171,20 @@ async fn yield_once() {
         Poll::Pending
     })
     .await;
+}
+
+/// Awaits `future` in a call that has begun on the calling thread, and returns on the completion thread.
+pub(super) async fn then_on_completion_thread<F: Future>(mut future: Pin<&mut F>) -> F::Output {
+    let mut polls = 0;
+    let output = poll_fn(|context| {
+        polls += 1;
+        future.as_mut().poll(context)
+    })
+    .await;
+    if polls == 1 {
+        yield_once().await;
+    }
+    output
 }
 
 /// Polls the calls that are woken.
@@ -193,10 +239,10 @@ impl Caller {
         Arc::clone(&self.0.stopwatch)
     }
 
-    /// Creates the task that runs `call`. It uses `async_task`, because a tokio task cannot be polled first
+    /// Runs `call` in a task. It uses `async_task`, because a tokio task cannot be polled first
     /// on the caller's thread. The future is created inside the task, because moving it in would double its
     /// memory use.
-    fn task(self, kind: Kind, mut call: impl Call, done: Done) -> Runnable {
+    pub(super) fn run(self, kind: Kind, start: Start, mut call: impl Call, done: Done) {
         let woken = self.0.woken.clone();
         let run = async move {
             let mut polls = 0;
@@ -210,9 +256,8 @@ impl Caller {
             };
             // The call holds a reference to the member, and the completion callback may stop that member.
             drop(call);
-            // The first poll may run inside the exported function that started the call. The completion
-            // callback must not run there, so yield first.
-            if polls == 1 {
+            // The completion callback must not run inside the exported function that started the call.
+            if polls == 1 && start == Start::OnCallingThread {
                 yield_once().await;
             }
             done.complete(&outcome);
@@ -221,23 +266,15 @@ impl Caller {
         // The completion thread, which receives from `woken`, outlives every call, so the send cannot fail.
         let (runnable, task) = async_task::spawn(run, move |call| drop(woken.send((kind, call))));
         task.detach();
-        runnable
+        match start {
+            Start::OnCallingThread => _ = runnable.run(),
+            Start::OnCompletionThread => runnable.schedule(),
+        }
     }
 
-    /// Runs an asynchronous call on the thread that runs the completion callbacks.
-    pub(super) fn spawn<F: Future<Output = Outcome> + Send>(
-        self,
-        kind: Kind,
-        call: impl FnOnce() -> F + Send + 'static,
-        done: Done,
-    ) {
-        self.task(kind, Once::new(call), done).schedule();
-    }
-
-    /// Like [`spawn`](Self::spawn), for a write, which runs only its completion callback. The call begins on
-    /// the calling thread, so the completion thread wakes only when the call finishes.
+    /// Runs a write, which calls nothing of the application but its completion callback.
     pub(super) fn begin(self, call: impl Call, done: Done) {
-        self.task(Kind::Write, call, done).run();
+        self.run(Kind::Write, Start::OnCallingThread, call, done);
     }
 }
 
@@ -248,9 +285,9 @@ pub(super) struct Outcome {
     pub(super) is_not_executed: bool,
     pub(super) text: String,
     pub(super) answer: AnswerBytes,
-    pub(super) commands: Vec<Applied<Command>>,
-    pub(super) answers: Vec<Option<AnswerBytes>>,
-    pub(super) next_positions: Box<[rsl_position]>,
+    pub(super) commands: Option<Box<Portion>>,
+    /// The answers of `rsl_replica_write_many`. Those of a stream are in `commands`.
+    pub(super) answers: Vec<AnswerBytes>,
     pub(super) progress: Option<Box<rsl_replica_progress>>,
     pub(super) position: rsl_position,
     pub(super) number: u64,
@@ -277,7 +314,7 @@ impl From<AnswerBytes> for Outcome {
 
 impl From<Vec<AnswerBytes>> for Outcome {
     fn from(answers: Vec<AnswerBytes>) -> Outcome {
-        Outcome { answers: answers.into_iter().map(Some).collect(), ..Outcome::default() }
+        Outcome { answers, ..Outcome::default() }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::ffi::c_void;
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
 use rsl_core::replica::StopReason;
@@ -9,7 +10,7 @@ use rsl_core::replicated::{ReadError, Replicated, RequestId, WriteError, binding
 
 use super::application::{Command, Foreign, INLINE_COMMAND_LEN};
 use super::callback::{Inside, Opaque};
-use super::caller::{Call, Done, Once, Outcome};
+use super::caller::{Call, Done, Once, Outcome, Start, then_on_completion_thread};
 use super::rsl_replica;
 use super::turns::Kind;
 use super::types::*;
@@ -30,7 +31,12 @@ impl rsl_replica {
         let done = Done::new(done, ctx)?;
         let (member, caller) = self.running(Inside::State)?;
         let call = call(member);
-        caller.spawn(Kind::Write, || async move { call.await.into() }, done);
+        caller.run(
+            Kind::Write,
+            Start::OnCompletionThread,
+            Once::new(|| async move { call.await.into() }),
+            done,
+        );
         Ok(())
     }
 
@@ -40,12 +46,13 @@ impl rsl_replica {
         done: (rsl_done_fn, *mut c_void),
         call: impl FnOnce(Replicated<Foreign>) -> F + Send + 'static,
     ) -> Result<(), Fail> {
-        self.spawn_wait_as(Kind::Read, done, call)
+        self.spawn_wait_as(Kind::Read, Start::OnCompletionThread, done, call)
     }
 
     fn spawn_wait_as<F: Future<Output: Into<Outcome>> + Send + 'static>(
         &self,
         kind: Kind,
+        start: Start,
         (done, ctx): (rsl_done_fn, *mut c_void),
         call: impl FnOnce(Replicated<Foreign>) -> F + Send + 'static,
     ) -> Result<(), Fail> {
@@ -53,7 +60,7 @@ impl rsl_replica {
         let (member, caller) = self.running(Inside::State)?;
         let wait = Wait::open();
         let number = wait.number;
-        caller.spawn(kind, move || wait.run(move || call(member)), done);
+        caller.run(kind, start, Once::new(move || wait.run(move || call(member))), done);
         LAST_WAIT.set(number);
         Ok(())
     }
@@ -197,7 +204,7 @@ pub unsafe extern "C" fn rsl_replica_get_write_limit(
     bytes: *mut u64,
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica), bytes = out(bytes)] {
-        bytes.set(bindings::budget(&replica.running(Inside::State)?.0).largest_call());
+        bytes.set(bindings::budget(&replica.member(Inside::State)?).largest_call());
         Ok(())
     })
 }
@@ -268,9 +275,10 @@ pub unsafe extern "C" fn rsl_replica_read(
     guard!(caught, [replica = borrow(replica)] {
         let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
         let context = Opaque::new(ctx);
-        replica.spawn_wait((done, ctx), async move |member| {
+        replica.spawn_wait_as(Kind::Read, Start::OnCallingThread, (done, ctx), async move |member| {
+            let confirmed = then_on_completion_thread(pin!(bindings::confirm(&member))).await?;
             let reader = |foreign: &Foreign| call_reader(read, context, foreign);
-            let (result, position) = bindings::read(&member, reader).await?;
+            let (result, position) = bindings::read(&member, confirmed, reader).await?;
             result.map(|()| position).map_err(|error| Outcome::failure(RSL_OUTCOME_FAILED, error, true))
         })
     })
@@ -292,7 +300,7 @@ pub unsafe extern "C" fn rsl_replica_read_recent(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
         let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
-        let (member, _) = replica.running(Inside::Completion)?;
+        let member = replica.member(Inside::Completion)?;
         let max_age = Duration::from_millis(max_age_ms.into());
         let result = member.read_recent(max_age, |foreign| call_reader(read, Opaque::new(ctx), foreign));
         result.map_err(refused_read)?.map_err(super::replica::failed)
@@ -320,7 +328,7 @@ pub unsafe extern "C" fn rsl_replica_read_local(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
         let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
-        let (member, _) = replica.running(Inside::Completion)?;
+        let member = replica.member(Inside::Completion)?;
         let result = member.read_local(|foreign| call_reader(read, Opaque::new(ctx), foreign));
         result.map_err(refused_read)?.map_err(super::replica::failed)
     })
@@ -354,7 +362,7 @@ pub unsafe extern "C" fn rsl_replica_ended(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
         let released = replica.released.clone();
-        replica.spawn_wait_as(Kind::End, (done, ctx), async move |member| {
+        replica.spawn_wait_as(Kind::End, Start::OnCompletionThread, (done, ctx), async move |member| {
             let reason = member.ended().await;
             // The ending thread may not have come to this yet, and the program may start again at once.
             if let Some(released) = released {

@@ -169,9 +169,22 @@ impl rsl_replica {
     /// Returns the running member. Fails if the member is stopped, or if this thread is in a more restrictive
     /// kind of callback than `inside`.
     pub(super) fn running(&self, inside: Inside) -> Result<Running, Fail> {
+        self.take_from_slot(inside, Running::clone)
+    }
+
+    /// Like [`running`](Self::running), for a call that has no completion.
+    pub(super) fn member(&self, inside: Inside) -> Result<Replicated<Foreign>, Fail> {
+        self.take_from_slot(inside, |(member, _)| member.clone())
+    }
+
+    fn take_from_slot<T>(&self, inside: Inside, take: impl FnOnce(&Running) -> T) -> Result<T, Fail> {
         inside.at_most()?;
         check_process()?;
-        self.slot.read().clone().ok_or_else(|| Fail::new(RSL_E_STATE, "the replica has been stopped"))
+        self.slot
+            .read()
+            .as_ref()
+            .map(take)
+            .ok_or_else(|| Fail::new(RSL_E_STATE, "the replica has been stopped"))
     }
 
     fn stop(&self) {
@@ -232,7 +245,7 @@ pub unsafe extern "C" fn rsl_replica_get_progress(
     progress: *mut rsl_replica_progress,
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica), progress = out_sized(progress)] {
-        let (member, _) = replica.running(Inside::State)?;
+        let member = replica.member(Inside::State)?;
         let now = *bindings::progress(&member).borrow();
         progress.set(&super::watching::progress_of(&member, now));
         Ok(())
@@ -251,7 +264,7 @@ pub unsafe extern "C" fn rsl_replica_get_members(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
         let take = take.ok_or_else(|| Fail::argument("take: is NULL"))?;
-        let (members, leader) = replica.running(Inside::State).map(|(own, _)| (own.members(), own.leader()))?;
+        let (members, leader) = replica.member(Inside::State).map(|own| (own.members(), own.leader()))?;
         for member in members {
             let id = c_text(&member.id().to_string());
             let address = c_text(member.client_address());
@@ -281,7 +294,7 @@ pub unsafe extern "C" fn rsl_replica_get_health(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
         let take = take.ok_or_else(|| Fail::argument("take: is NULL"))?;
-        let health = bindings::health(&replica.running(Inside::State)?.0);
+        let health = bindings::health(&replica.member(Inside::State)?);
         let (code, why) = match (health.faults.first(), health.not_ready.first()) {
             (Some(why), _) => (RSL_HEALTH_FAILS, c_text(why)),
             (None, Some(why)) => (RSL_HEALTH_WAITS, c_text(why)),

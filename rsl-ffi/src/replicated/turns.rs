@@ -97,6 +97,8 @@ impl<Call> Turns<Call> {
     /// Runs calls for about a turn, or until none is left.
     pub(super) fn run_round(&mut self, now: impl Fn() -> Instant, mut run: impl FnMut(Call)) {
         let mut round = Duration::ZERO;
+        // The end of one timed call is the beginning of the next, which saves reading the clock.
+        let mut ended_at = None;
         for _ in 0..CALLS_PER_ROUND {
             let Some((kind, do_others_wait)) = self.next() else { return };
             let queue = self.queue(kind);
@@ -104,11 +106,12 @@ impl<Call> Turns<Call> {
             // Writes alone are not timed, because the clock would cost a good part of a quick callback.
             if kind == Kind::Write && !do_others_wait {
                 run(call);
+                ended_at = None;
                 continue;
             }
-            let began_at = now();
+            let began_at = ended_at.unwrap_or_else(&now);
             run(call);
-            let took = now() - began_at;
+            let took = *ended_at.insert(now()) - began_at;
             if do_others_wait {
                 queue.used += took;
             }

@@ -1,12 +1,12 @@
 //! The calls that complete when something has changed: the state, the leader or the progress of the member.
 
 use std::ffi::{c_char, c_void};
-use std::task::{Context, Poll, Waker};
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use rsl_core::replicated::{Position, Progress, Replicated, Stream, StreamError, bindings};
 
-use super::application::{AnswerBytes, Foreign};
+use super::application::Foreign;
 use super::callback::Opaque;
 use super::caller::Outcome;
 use super::calls::call_reader;
@@ -16,7 +16,7 @@ use crate::codes::rsl_status;
 use crate::guard::Fail;
 
 /// The maximum number of commands that one call returns from a stream.
-const MAX_COMMANDS_PER_CALL: usize = 1024;
+const MAX_COMMANDS_PER_CALL: NonZeroUsize = NonZeroUsize::new(1024).unwrap();
 
 /// Collects the next commands of a stream. `position` computes the position from which the caller continues.
 async fn next_commands(
@@ -26,27 +26,13 @@ async fn next_commands(
     position: fn(&Stream<Foreign>) -> Position,
 ) -> Result<Outcome, StreamError> {
     let mut stream = member.stream(from);
-    let mut outcome = Outcome::default();
-    let mut next_positions = Vec::new();
-    let first = tokio::time::timeout(Duration::from_millis(timeout_ms.into()), bindings::next(&mut stream));
-    let mut found = first.await.ok().transpose()?;
-    if found.is_none() && bindings::is_cut_off(member) {
-        return Err(StreamError::TimedOut);
-    }
-    while let Some((applied, answer)) = found.take() {
-        outcome.commands.push(applied);
-        outcome.answers.push(answer.map(|bytes| AnswerBytes(bytes.into())));
-        next_positions.push(bindings::named_position(&stream).into());
-        // Add further commands that are ready. A stream error is ignored here, because the next call will
-        // return the same error.
-        if outcome.commands.len() < MAX_COMMANDS_PER_CALL
-            && let Poll::Ready(Ok(more)) =
-                std::pin::pin!(bindings::next(&mut stream)).poll(&mut Context::from_waker(Waker::noop()))
-        {
-            found = Some(more);
-        }
-    }
-    Ok(Outcome { next_positions: next_positions.into(), position: position(&stream).into(), ..outcome })
+    let next = bindings::next_portion(&mut stream, MAX_COMMANDS_PER_CALL);
+    let commands = match tokio::time::timeout(Duration::from_millis(timeout_ms.into()), next).await {
+        Ok(portion) => Some(Box::new(portion?)),
+        Err(_) if bindings::is_cut_off(member) => return Err(StreamError::TimedOut),
+        Err(_) => None,
+    };
+    Ok(Outcome { commands, position: position(&stream).into(), ..Outcome::default() })
 }
 
 /// Reads applied commands, starting at the given position. The outcome holds the commands, their answers, and

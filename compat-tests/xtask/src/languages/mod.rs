@@ -160,7 +160,7 @@ pub(crate) fn run() -> Result<bool> {
 
 /// Times each feature in each language.
 pub(crate) fn speed(args: &SpeedArgs) -> Result<bool> {
-    args.measure(&build(&Sdk::get()?, !args.debug)?).map(|()| true)
+    args.measure(&args.programs(&Sdk::get()?)?).map(|()| true)
 }
 
 /// Measures a large state in each language.

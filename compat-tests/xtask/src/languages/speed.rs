@@ -1,6 +1,9 @@
 //! Times each feature of `Replicated` in each language, beside plain writes in Rust in the same run.
 
+use std::path::PathBuf;
+
 use anyhow::{Result, bail, ensure};
+use compat_support::managed::Sdk;
 
 use super::Program;
 use super::cluster::Cluster;
@@ -33,7 +36,11 @@ pub(crate) struct SpeedArgs {
     rounds: u32,
     /// Run the debug builds of the checked load. Their figures say nothing about speed.
     #[arg(long, requires = "speed")]
-    pub(super) debug: bool,
+    debug: bool,
+    /// Build nothing, and run the members that an earlier run has left in this `target/release`. That can be
+    /// the directory of another checkout.
+    #[arg(long, value_name = "DIRECTORY", requires = "speed", conflicts_with = "debug")]
+    built: Option<PathBuf>,
 }
 
 /// One feature under one load at one member.
@@ -84,6 +91,16 @@ fn ratios(above: &[f64], below: &[f64]) -> [f64; 3] {
 }
 
 impl SpeedArgs {
+    /// The members in Rust, C++ and C#.
+    pub(super) fn programs(&self, sdk: &Sdk) -> Result<[Program; 3]> {
+        let Some(library) = &self.built else { return super::build(sdk, !self.debug) };
+        Ok([
+            Program::native("Rust", library.join("examples/sums")),
+            Program::native("C++", library.join("languages/sums")),
+            Program::built_csharp("Sums", sdk, library),
+        ])
+    }
+
     /// The selected rows of one load. Unless there are none, the plain write at the leader is the first.
     fn rows(&self, (size, size_name, tasks): (u32, &str, u32)) -> Vec<Row> {
         let mut rows = Vec::new();
@@ -151,7 +168,7 @@ mod tests {
     #[test]
     fn a_selected_row_comes_with_the_plain_write_of_its_load() {
         let only = vec!["local, 64 KiB, follower".to_owned()];
-        let args = SpeedArgs { only, milliseconds: 1, rounds: 1, debug: true };
+        let args = SpeedArgs { only, milliseconds: 1, rounds: 1, debug: true, built: None };
         let names: Vec<_> = LOADS.into_iter().flat_map(|load| args.rows(load)).map(|row| row.name).collect();
         assert_eq!(names, ["write, 64 KiB, leader, 1 in flight", "local, 64 KiB, follower, 1 in flight"]);
     }

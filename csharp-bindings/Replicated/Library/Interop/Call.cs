@@ -1,5 +1,6 @@
 // Calls that the library completes later, as tasks.
 
+using System.Runtime.CompilerServices;
 using System.Runtime.ExceptionServices;
 using System.Runtime.InteropServices;
 
@@ -14,6 +15,9 @@ internal abstract unsafe class Call
     internal static nint DoneCallback => (nint)(delegate* unmanaged<nint, Native.Outcome*, void>)&OnDone;
 
     internal static nint ReadCallback => (nint)(delegate* unmanaged<nint, nint, void>)&OnRead;
+
+    /// <summary>For a read that blocks. Its context is the address of a variable on the caller's stack, which holds an IReader.</summary>
+    internal static nint BlockingReadCallback => (nint)(delegate* unmanaged<nint, nint, void>)&OnBlockingRead;
 
     /// <summary>It must not throw, and must not run a continuation.</summary>
     protected abstract void Complete(in Native.Outcome outcome);
@@ -32,6 +36,13 @@ internal abstract unsafe class Call
     {
         using Threads.Callback inside = Threads.EnterCallback();
         Marshalling.Target<IReader>(context).Read(Marshalling.Target<Held>(state).Value);
+    }
+
+    [UnmanagedCallersOnly]
+    private static void OnBlockingRead(nint context, nint state)
+    {
+        using Threads.Callback inside = Threads.EnterCallback();
+        Unsafe.AsRef<IReader>((void*)context).Read(Marshalling.Target<Held>(state).Value);
     }
 }
 
@@ -66,7 +77,10 @@ internal class Call<T>(Application application, Result<T> result) : Call
         try
         {
             Errors.Check(begin(context), application);
-            Interlocked.Exchange(ref waitId, Native.rsl_last_wait());
+            if (token.CanBeCanceled)
+            {
+                Interlocked.Exchange(ref waitId, Native.rsl_last_wait());
+            }
         }
         catch (Exception error)
         {

@@ -19,6 +19,14 @@ use crate::types::Decree;
 /// log.
 const READY_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Shows that the state has every write that was acknowledged before one read began.
+#[derive(Debug)]
+pub struct Confirmed {
+    run: u64,
+    /// The deadline of the read, if it has had to wait.
+    until: Option<Instant>,
+}
+
 impl<A: Replicable> Replicated<A> {
     /// Performs a consistent read, and can be called on any member. `read` sees every write that was
     /// acknowledged before this call. Many reads can share the one round of messages that confirms that the
@@ -32,14 +40,33 @@ impl<A: Replicable> Replicated<A> {
     }
 
     /// Waits until the state is current, and then for its lock, without blocking the thread for long.
-    pub(in crate::replicated) async fn read_state<R>(
+    pub(in crate::replicated) fn read_state<R>(
         &self,
+        read: impl FnOnce(&State<A>) -> R,
+    ) -> impl Future<Output = Result<R, ReadError>> {
+        self.read_after(None, read)
+    }
+
+    /// The first step of a consistent read, for a caller that makes the second one on another thread.
+    pub(in crate::replicated) async fn confirm(&self) -> Result<Confirmed, ReadError> {
+        let mut until = None;
+        let run = self.catch_up(&mut until).await?;
+        Ok(Confirmed { run, until })
+    }
+
+    /// Like [`read_state`](Self::read_state), for a read that may be `confirmed` already.
+    pub(in crate::replicated) async fn read_after<R>(
+        &self,
+        mut confirmed: Option<Confirmed>,
         read: impl FnOnce(&State<A>) -> R,
     ) -> Result<R, ReadError> {
         // The deadline is computed only if the read has to wait.
-        let mut until = None;
+        let mut until = confirmed.as_ref().and_then(|confirmed| confirmed.until);
         'confirm: loop {
-            let confirmed_run = self.catch_up(&mut until).await?;
+            let confirmed_run = match confirmed.take() {
+                Some(confirmed) => confirmed.run,
+                None => self.catch_up(&mut until).await?,
+            };
             let Machine { core, turnstile, freshness, .. } = &*self.inner.machine;
             // While a woken read holds its ticket, the execution thread leaves the lock to it.
             let mut ticket = None;
