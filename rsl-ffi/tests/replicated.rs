@@ -3,7 +3,7 @@
 
 use std::ffi::{CStr, CString, c_char, c_void};
 use std::ptr::{null, null_mut};
-use std::sync::atomic::{AtomicI32, AtomicPtr, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicPtr, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -144,6 +144,13 @@ fn start(
     let [_, _, high, low] = std::process::id().to_be_bytes();
     let members = format!("1@127.{high}.{low}.{}:21700", LAST.fetch_add(1, Ordering::SeqCst) + 1);
     let pairs = [("directory", directory.path().to_str().unwrap()), ("id", "1"), ("members", &members), more];
+    start_with(application, &pairs)
+}
+
+fn start_with<const N: usize>(
+    application: &rsl_application,
+    pairs: &[(&str, &str); N],
+) -> Result<*mut rsl_replica, i32> {
     let texts = pairs.map(|(name, value)| [name, value].map(|text| CString::new(text).unwrap()));
     let settings =
         texts.each_ref().map(|[name, value]| rsl_setting { name: name.as_ptr(), value: value.as_ptr() });
@@ -381,6 +388,115 @@ fn a_subscription_continues_after_any_command_of_a_long_batch() {
     assert_eq!(commands_from(&next), commands[1024..]);
     for at in [0, 1, 700, 1023] {
         assert_eq!(commands_from(&changes[at].2), commands[at + 1..commands.len().min(at + 1025)]);
+    }
+    // SAFETY: it is a handle.
+    unsafe { rsl_replica_free(replica) };
+}
+
+/// Keeps the completion thread busy until the sender is dropped, so that later reads form a group.
+fn hold_completions(replica: *const rsl_replica) -> (mpsc::Sender<()>, mpsc::Receiver<Ended>) {
+    let ((release, released), (hold, is_held)) = (mpsc::channel(), mpsc::channel());
+    let wait = move || {
+        hold.send(()).unwrap();
+        released.recv().unwrap_err();
+    };
+    // SAFETY: the caller keeps the handle.
+    let ready = begin(wait, |ctx| unsafe { rsl_replica_ready(replica, Some(done), ctx) });
+    is_held.recv().unwrap();
+    (release, ready)
+}
+
+#[test]
+fn a_cancellation_ends_one_of_many_reads_and_its_function_never_runs() {
+    static CALLS: AtomicI32 = AtomicI32::new(0);
+    unsafe extern "C" fn count(_: *mut c_void, _: *const c_void) {
+        CALLS.fetch_add(1, Ordering::SeqCst);
+    }
+    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let replica = start(&application(&seen), &directory, USUAL).unwrap();
+    let held = hold_completions(replica);
+    // SAFETY: the handle lives until the end of the test.
+    let call = |ctx| unsafe { rsl_replica_read(replica, Some(count), Some(done), ctx) };
+    let reads: Vec<_> = (0..300).map(|_| (begin(|| (), call), rsl_last_wait())).collect();
+    for (_, number) in reads.iter().step_by(3) {
+        rsl_cancel_wait(*number);
+        rsl_cancel_wait(*number);
+    }
+    drop(held.0);
+    for (at, (ended, number)) in reads.iter().enumerate() {
+        assert_eq!(
+            outcome(ended).0,
+            if at % 3 == 0 { RSL_OUTCOME_CANCELLED } else { RSL_OUTCOME_OK },
+            "{at}"
+        );
+        rsl_cancel_wait(*number);
+    }
+    assert_eq!(CALLS.load(Ordering::SeqCst), 200);
+    // SAFETY: it is a handle.
+    unsafe { rsl_replica_free(replica) };
+    assert_eq!(counts(&seen), [0, 1]);
+}
+
+#[test]
+fn reads_without_a_majority_end_at_their_cancellation_or_at_the_stop() {
+    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let [_, _, high, low] = std::process::id().to_be_bytes();
+    let members = format!("1@127.{high}.{low}.200:21700,2@127.{high}.{low}.201:21700");
+    let pairs = [("directory", directory.path().to_str().unwrap()), ("id", "1"), ("members", &members)];
+    let replica = start_with(&application(&seen), &pairs).unwrap();
+    // SAFETY: the handle lives until the end of the test.
+    let call = |ctx| unsafe { rsl_replica_read(replica, Some(read), Some(done), ctx) };
+    let reads: Vec<_> = (0..10).map(|_| (begin(|| (), call), rsl_last_wait())).collect();
+    for (ended, number) in &reads[..5] {
+        rsl_cancel_wait(*number);
+        assert_eq!(outcome(ended).0, RSL_OUTCOME_CANCELLED);
+    }
+    // SAFETY: it is a handle.
+    unsafe { rsl_replica_free(replica) };
+    for (ended, _) in &reads[5..] {
+        assert_eq!(ended.try_recv().unwrap().0, RSL_OUTCOME_STOPPED);
+    }
+}
+
+#[test]
+fn confirmed_reads_wait_for_a_long_batch() {
+    static IS_APPLYING: AtomicBool = AtomicBool::new(false);
+    static MAY_END: Mutex<()> = Mutex::new(());
+    unsafe extern "C" fn wait(_: *mut c_void, _: *const rsl_command, _: *mut rsl_output) -> i32 {
+        IS_APPLYING.store(true, Ordering::SeqCst);
+        drop(MAY_END.lock());
+        0
+    }
+    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let slow = rsl_application { apply: Some(wait), ..application(&seen) };
+    let replica = start(&slow, &directory, USUAL).unwrap();
+    assert_eq!(outcome(&begin(|| (), |ctx| write(replica, b"a", ctx))).0, RSL_OUTCOME_OK);
+    IS_APPLYING.store(false, Ordering::SeqCst);
+    // The first completion begins a batch that lasts, while the other reads of its group have yet to run.
+    let long_batch = MAY_END.lock();
+    let handle = AtomicPtr::new(replica);
+    let (sender, written) = mpsc::channel();
+    let begin_batch = move || {
+        sender.send(begin(|| (), |ctx| write(handle.into_inner(), b"b", ctx))).unwrap();
+        while !IS_APPLYING.load(Ordering::SeqCst) {
+            std::thread::yield_now();
+        }
+    };
+    // SAFETY: the handle lives until the end of the test.
+    let call = |ctx| unsafe { rsl_replica_read(replica, Some(read), Some(done), ctx) };
+    let held = hold_completions(replica);
+    let alone = begin(|| (), call);
+    let first = begin(begin_batch, call);
+    let others: Vec<_> = (0..10).map(|_| (begin(|| (), call), rsl_last_wait())).collect();
+    drop(held.0);
+    assert_eq!(outcome(&first).0, RSL_OUTCOME_OK);
+
+    rsl_cancel_wait(others[0].1);
+    assert_eq!(outcome(&others[0].0).0, RSL_OUTCOME_CANCELLED);
+    assert!(others[1].0.recv_timeout(Duration::from_millis(50)).is_err());
+    drop(long_batch);
+    for ended in others[1..].iter().map(|(ended, _)| ended).chain([&alone, &written.recv().unwrap()]) {
+        assert_eq!(outcome(ended).0, RSL_OUTCOME_OK);
     }
     // SAFETY: it is a handle.
     unsafe { rsl_replica_free(replica) };

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use async_task::Runnable;
+use parking_lot::Mutex;
 use rsl_core::replicated::bindings::{EncodedCommand, Portion, Stopwatch, service_thread};
 use rsl_core::replicated::{ChangeError, Leader, Position, ReadError, StreamError, WriteError};
 use tokio::runtime::{Builder, Handle};
@@ -16,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::application::{AnswerBytes, Table, microseconds};
 use super::callback::{Inside, Opaque};
+use super::reads::NewestGroup;
 use super::turns::{Kind, Turns};
 use super::types::*;
 use super::waits::LAST_WAIT;
@@ -32,6 +34,7 @@ struct Thread {
     /// The queue of calls that are ready to be polled again.
     woken: mpsc::UnboundedSender<(Kind, Runnable)>,
     stopwatch: Arc<Stopwatch>,
+    newest_group: Mutex<NewestGroup>,
     /// Dropping this sender ends the thread.
     _alive: oneshot::Sender<()>,
 }
@@ -57,6 +60,10 @@ impl Done {
         LAST_WAIT.set(0);
         let callback = done.ok_or_else(|| Fail::argument("done: is NULL"))?;
         Ok(Done { callback, ctx: Opaque::new(ctx) })
+    }
+
+    pub(super) const fn ctx(&self) -> Opaque {
+        self.ctx
     }
 
     /// Calls the completion callback with an `rsl_outcome` that borrows from `outcome`.
@@ -154,14 +161,17 @@ where
 }
 
 /// Polls a call, and turns a panic into an outcome, so that even a call that panics is completed.
-fn poll<F: Future<Output = Outcome>>(call: Pin<&mut F>, context: &mut Context<'_>) -> Poll<Outcome> {
-    catch_unwind(AssertUnwindSafe(|| call.poll(context))).unwrap_or_else(|payload| {
-        Poll::Ready(Outcome::failure(RSL_OUTCOME_UNKNOWN, panic_text(&*payload), false))
+pub(super) fn poll<F: Future>(
+    call: Pin<&mut F>,
+    context: &mut Context<'_>,
+) -> Poll<Result<F::Output, Outcome>> {
+    catch_unwind(AssertUnwindSafe(|| call.poll(context).map(Ok))).unwrap_or_else(|payload| {
+        Poll::Ready(Err(Outcome::failure(RSL_OUTCOME_UNKNOWN, panic_text(&*payload), false)))
     })
 }
 
 /// Yields once, and continues at the next poll.
-async fn yield_once() {
+pub(super) async fn yield_once() {
     let mut has_waited = false;
     poll_fn(|context| {
         if std::mem::replace(&mut has_waited, true) {
@@ -171,20 +181,6 @@ async fn yield_once() {
         Poll::Pending
     })
     .await;
-}
-
-/// Awaits `future` in a call that has begun on the calling thread, and returns on the completion thread.
-pub(super) async fn then_on_completion_thread<F: Future>(mut future: Pin<&mut F>) -> F::Output {
-    let mut polls = 0;
-    let output = poll_fn(|context| {
-        polls += 1;
-        future.as_mut().poll(context)
-    })
-    .await;
-    if polls == 1 {
-        yield_once().await;
-    }
-    output
 }
 
 /// Polls the calls that are woken.
@@ -210,6 +206,22 @@ async fn run_calls(mut woken: mpsc::UnboundedReceiver<(Kind, Runnable)>, stopwat
     }
 }
 
+/// Starts a task. It uses `async_task`, because a tokio task cannot be polled first on the caller's thread.
+fn spawn(
+    woken: mpsc::UnboundedSender<(Kind, Runnable)>,
+    kind: Kind,
+    start: Start,
+    future: impl Future<Output = ()> + Send + 'static,
+) {
+    // The completion thread, which receives from `woken`, outlives every call, so the send cannot fail.
+    let (runnable, task) = async_task::spawn(future, move |call| drop(woken.send((kind, call))));
+    task.detach();
+    match start {
+        Start::OnCallingThread => _ = runnable.run(),
+        Start::OnCompletionThread => runnable.schedule(),
+    }
+}
+
 impl Caller {
     /// Starts the thread that runs completion callbacks. The thread holds `table`, so that the application's
     /// `release` callback does not run before every call is completed.
@@ -220,7 +232,14 @@ impl Caller {
         let (woken, calls) = mpsc::unbounded_channel();
         let stopwatch = Arc::<Stopwatch>::default();
         runtime.spawn(run_calls(calls, Arc::clone(&stopwatch)));
-        let caller = Caller(Arc::new(Thread { runtime: runtime.handle().clone(), woken, stopwatch, _alive }));
+        let newest_group = Mutex::default();
+        let caller = Caller(Arc::new(Thread {
+            runtime: runtime.handle().clone(),
+            woken,
+            stopwatch,
+            newest_group,
+            _alive,
+        }));
         let table = Arc::clone(table);
         let run = move || {
             drop(runtime.block_on(ended));
@@ -239,9 +258,17 @@ impl Caller {
         Arc::clone(&self.0.stopwatch)
     }
 
-    /// Runs `call` in a task. It uses `async_task`, because a tokio task cannot be polled first
-    /// on the caller's thread. The future is created inside the task, because moving it in would double its
-    /// memory use.
+    pub(super) fn newest_group(&self) -> &Mutex<NewestGroup> {
+        &self.0.newest_group
+    }
+
+    /// Runs `future`, which has to hold a `Caller`, in a task.
+    pub(super) fn spawn(&self, kind: Kind, start: Start, future: impl Future<Output = ()> + Send + 'static) {
+        spawn(self.0.woken.clone(), kind, start, future);
+    }
+
+    /// Runs `call` in a task, and completes it. The future is created inside the task, because moving it in
+    /// would double its memory use.
     pub(super) fn run(self, kind: Kind, start: Start, mut call: impl Call, done: Done) {
         let woken = self.0.woken.clone();
         let run = async move {
@@ -250,7 +277,7 @@ impl Caller {
                 let mut future = pin!(call.run());
                 poll_fn(|context| {
                     polls += 1;
-                    poll(future.as_mut(), context)
+                    poll(future.as_mut(), context).map(|result| result.unwrap_or_else(|panicked| panicked))
                 })
                 .await
             };
@@ -263,13 +290,12 @@ impl Caller {
             done.complete(&outcome);
             drop(self);
         };
-        // The completion thread, which receives from `woken`, outlives every call, so the send cannot fail.
-        let (runnable, task) = async_task::spawn(run, move |call| drop(woken.send((kind, call))));
-        task.detach();
-        match start {
-            Start::OnCallingThread => _ = runnable.run(),
-            Start::OnCompletionThread => runnable.schedule(),
-        }
+        spawn(woken, kind, start, run);
+    }
+
+    /// Completes a call whose outcome is already known.
+    pub(super) fn complete_later(self, kind: Kind, outcome: Outcome, done: Done) {
+        self.run(kind, Start::OnCompletionThread, Once::new(|| std::future::ready(outcome)), done);
     }
 
     /// Runs a write, which calls nothing of the application but its completion callback.

@@ -2,7 +2,6 @@
 
 use std::ffi::c_void;
 use std::io;
-use std::pin::pin;
 use std::time::Duration;
 
 use rsl_core::replica::StopReason;
@@ -10,7 +9,8 @@ use rsl_core::replicated::{ReadError, Replicated, RequestId, WriteError, binding
 
 use super::application::{Command, Foreign, INLINE_COMMAND_LEN};
 use super::callback::{Inside, Opaque};
-use super::caller::{Call, Done, Once, Outcome, Start, then_on_completion_thread};
+use super::caller::{Call, Done, Once, Outcome, Start};
+use super::reads::ReadFunction;
 use super::rsl_replica;
 use super::turns::Kind;
 use super::types::*;
@@ -46,13 +46,12 @@ impl rsl_replica {
         done: (rsl_done_fn, *mut c_void),
         call: impl FnOnce(Replicated<Foreign>) -> F + Send + 'static,
     ) -> Result<(), Fail> {
-        self.spawn_wait_as(Kind::Read, Start::OnCompletionThread, done, call)
+        self.spawn_wait_as(Kind::Read, done, call)
     }
 
     fn spawn_wait_as<F: Future<Output: Into<Outcome>> + Send + 'static>(
         &self,
         kind: Kind,
-        start: Start,
         (done, ctx): (rsl_done_fn, *mut c_void),
         call: impl FnOnce(Replicated<Foreign>) -> F + Send + 'static,
     ) -> Result<(), Fail> {
@@ -60,7 +59,7 @@ impl rsl_replica {
         let (member, caller) = self.running(Inside::State)?;
         let wait = Wait::open();
         let number = wait.number;
-        caller.run(kind, start, Once::new(move || wait.run(move || call(member))), done);
+        caller.run(kind, Start::OnCompletionThread, Once::new(move || wait.run(move || call(member))), done);
         LAST_WAIT.set(number);
         Ok(())
     }
@@ -107,7 +106,7 @@ pub unsafe extern "C" fn rsl_replica_write(
             }
             match (command, key) {
                 (Ok(command), Ok(key)) => caller.begin(KeyedWrite { member, command, key, timeout }, done),
-                (Err(error), _) | (_, Err(error)) => caller.begin(refused(error), done),
+                (Err(error), _) | (_, Err(error)) => caller.complete_later(Kind::Write, error.into(), done),
             }
             return Ok(());
         }
@@ -116,7 +115,7 @@ pub unsafe extern "C" fn rsl_replica_write(
         let is_at_leader = has_flag(RSL_WRITE_AT_LEADER);
         match command {
             Ok(command) => caller.begin(Write { member, command, id, is_at_leader, timeout }, done),
-            Err(error) => caller.begin(refused(error), done),
+            Err(error) => caller.complete_later(Kind::Write, error.into(), done),
         }
         Ok(())
     })
@@ -156,11 +155,6 @@ impl Call for KeyedWrite {
     async fn run(&mut self) -> Outcome {
         bindings::write_keyed(&self.member, self.key, &self.command, self.timeout).await.into()
     }
-}
-
-/// A write whose command or key was refused.
-fn refused(error: WriteError) -> impl Call {
-    Once::new(move || std::future::ready(Outcome::from(error)))
 }
 
 fn check_write_flags(flags: u32) -> Result<(), Fail> {
@@ -249,11 +243,7 @@ pub unsafe extern "C" fn rsl_replica_write_many(
 }
 
 /// Calls the callback `read` with a pointer to the application's state.
-pub(super) fn call_reader(
-    read: unsafe extern "C" fn(*mut c_void, *const c_void),
-    ctx: Opaque,
-    foreign: &Foreign,
-) -> io::Result<()> {
+pub(super) fn call_reader(read: ReadFunction, ctx: Opaque, foreign: &Foreign) -> io::Result<()> {
     // SAFETY: the application has supplied the function and its context for this call, and the state is
     // locked for reading.
     foreign.state().map(|state| Inside::State.call(|| unsafe { read(ctx.get(), state) }))
@@ -274,13 +264,7 @@ pub unsafe extern "C" fn rsl_replica_read(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
         let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
-        let context = Opaque::new(ctx);
-        replica.spawn_wait_as(Kind::Read, Start::OnCallingThread, (done, ctx), async move |member| {
-            let confirmed = then_on_completion_thread(pin!(bindings::confirm(&member))).await?;
-            let reader = |foreign: &Foreign| call_reader(read, context, foreign);
-            let (result, position) = bindings::read(&member, confirmed, reader).await?;
-            result.map(|()| position).map_err(|error| Outcome::failure(RSL_OUTCOME_FAILED, error, true))
-        })
+        replica.begin_read(read, Done::new(done, ctx)?)
     })
 }
 
@@ -362,7 +346,7 @@ pub unsafe extern "C" fn rsl_replica_ended(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
         let released = replica.released.clone();
-        replica.spawn_wait_as(Kind::End, Start::OnCompletionThread, (done, ctx), async move |member| {
+        replica.spawn_wait_as(Kind::End, (done, ctx), async move |member| {
             let reason = member.ended().await;
             // The ending thread may not have come to this yet, and the program may start again at once.
             if let Some(released) = released {

@@ -9,6 +9,7 @@
 //! | `caller.rs` | the thread that completes calls, and their outcomes |
 //! | `replica.rs` | a replica: its start, its end, and what it is asked |
 //! | `calls.rs` | writes and reads |
+//! | `reads.rs` | how consistent reads share a task |
 //! | `watching.rs` | the stream, and the waits for another leader or more progress |
 //! | `waits.rs` | how a call that only waits is cancelled |
 //! | `administration.rs` | changes of the members, checkpoints and backups |
@@ -21,6 +22,7 @@ mod callback;
 mod caller;
 mod calls;
 pub(crate) mod logs;
+mod reads;
 mod replica;
 mod test_set;
 mod turns;

@@ -169,15 +169,20 @@ impl rsl_replica {
     /// Returns the running member. Fails if the member is stopped, or if this thread is in a more restrictive
     /// kind of callback than `inside`.
     pub(super) fn running(&self, inside: Inside) -> Result<Running, Fail> {
-        self.take_from_slot(inside, Running::clone)
+        self.with_running(inside, Running::clone)
     }
 
     /// Like [`running`](Self::running), for a call that has no completion.
     pub(super) fn member(&self, inside: Inside) -> Result<Replicated<Foreign>, Fail> {
-        self.take_from_slot(inside, |(member, _)| member.clone())
+        self.with_running(inside, |(member, _)| member.clone())
     }
 
-    fn take_from_slot<T>(&self, inside: Inside, take: impl FnOnce(&Running) -> T) -> Result<T, Fail> {
+    /// Lends the running member to `take`, which must not block, because a stop waits for it.
+    pub(super) fn with_running<T>(
+        &self,
+        inside: Inside,
+        take: impl FnOnce(&Running) -> T,
+    ) -> Result<T, Fail> {
         inside.at_most()?;
         check_process()?;
         self.slot

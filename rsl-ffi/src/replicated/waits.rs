@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Weak;
 use std::task::Poll;
 
 use parking_lot::Mutex;
@@ -14,16 +15,20 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::RSL_OUTCOME_CANCELLED;
 use super::caller::Outcome;
+use super::reads::Group;
 use super::replica::check_process;
 
-/// The pending calls that can be cancelled. The id of each call maps to the sender of a channel. Dropping the
-/// sender cancels the call.
+/// The pending calls that can be cancelled.
 struct PendingWaits {
     last_number: u64,
+    /// The id of each call maps to the sender of a channel. Dropping the sender cancels the call.
     waits: BTreeMap<u64, oneshot::Sender<()>>,
+    /// The groups of consistent reads, by the id of their first read.
+    groups: BTreeMap<u64, Weak<Group>>,
 }
 
-static PENDING: Mutex<PendingWaits> = Mutex::new(PendingWaits { last_number: 0, waits: BTreeMap::new() });
+static PENDING: Mutex<PendingWaits> =
+    Mutex::new(PendingWaits { last_number: 0, waits: BTreeMap::new(), groups: BTreeMap::new() });
 
 thread_local! {
     /// The id of this thread's last asynchronous call, or 0 if that call cannot be cancelled. See
@@ -35,6 +40,31 @@ fn close(number: u64) {
     let sender = PENDING.lock().waits.remove(&number);
     // Dropping the sender wakes the call, which must not happen under the lock.
     drop(sender);
+}
+
+/// Reserves `count` numbers for the reads of a group, and returns the first.
+pub(super) fn add_group(group: Weak<Group>, count: u64) -> u64 {
+    let mut pending = PENDING.lock();
+    let first = pending.last_number + 1;
+    pending.last_number += count;
+    pending.groups.insert(first, group);
+    first
+}
+
+pub(super) fn remove_group(first_number: u64) {
+    PENDING.lock().groups.remove(&first_number);
+}
+
+/// Cancels the consistent read with this number, if there is one.
+fn cancel_read(number: u64) {
+    let group = PENDING.lock().groups.range(..=number).next_back().and_then(|(_, group)| group.upgrade());
+    if let Some(group) = group {
+        group.cancel(number);
+    }
+}
+
+pub(super) fn cancelled() -> Outcome {
+    Outcome::failure(RSL_OUTCOME_CANCELLED, "the wait was cancelled", true)
 }
 
 /// A pending call that can be cancelled. `number` identifies the call until this value is dropped.
@@ -66,7 +96,6 @@ impl Wait {
         mut self,
         begin: impl FnOnce() -> F,
     ) -> Outcome {
-        let cancelled = || Outcome::failure(RSL_OUTCOME_CANCELLED, "the wait was cancelled", true);
         if self.cancelled.try_recv() == Err(TryRecvError::Closed) {
             return cancelled();
         }
@@ -98,6 +127,7 @@ pub extern "C" fn rsl_cancel_wait(wait: u64) {
         // In a child of `fork`, the lock may be held by a thread that exists only in the parent.
         if wait != 0 && check_process().is_ok() {
             close(wait);
+            cancel_read(wait);
         }
         Ok(())
     });

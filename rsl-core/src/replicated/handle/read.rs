@@ -19,8 +19,8 @@ use crate::types::Decree;
 /// log.
 const READY_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Shows that the state has every write that was acknowledged before one read began.
-#[derive(Debug)]
+/// Shows that the state has every write that was acknowledged before a certain call of `confirm`.
+#[derive(Clone, Copy, Debug)]
 pub struct Confirmed {
     run: u64,
     /// The deadline of the read, if it has had to wait.
