@@ -341,10 +341,12 @@ impl Member {
         // An idle engine has no timer. Without this deadline, the member would never notice a hung
         // application or deleted files.
         let periodic = is_idle.then(|| cx.absences.check_at());
-        [periodic, self.links.deadline(), self.identity.deadline(&cx.core), self.wishes.deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        Instant::earliest([
+            periodic,
+            self.links.deadline(),
+            self.identity.deadline(&cx.core),
+            self.wishes.deadline(),
+        ])
     }
 
     /// Runs the first steps of an event loop iteration, which queue events for the engine.

@@ -74,10 +74,7 @@ impl ReplicaNode {
             Some(self.waiting_since.map_or(Instant(0), |since| since + BOOKKEEPING_DELAY))
         };
         let of_member = self.member.deadline(&self.cx, self.core_due_at.is_none());
-        [of_events, self.core_due_at, self.dispatcher.batch_delay.deadline(), of_member]
-            .into_iter()
-            .flatten()
-            .min()
+        Instant::earliest([of_events, self.core_due_at, self.dispatcher.batch_delay.deadline(), of_member])
     }
 
     /// Runs the engine once, over the pending events, the received messages and the requests that are due.

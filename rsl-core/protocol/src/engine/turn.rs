@@ -26,15 +26,6 @@ fn recycle<T>(list: Vec<T>) -> Vec<T> {
     if list.capacity() <= 16 { list } else { Vec::new() }
 }
 
-/// The earliest of these times. This runs in every call of the engine, so it compares plain numbers to avoid
-/// branches.
-#[inline]
-fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
-    const NEVER: u64 = u64::MAX;
-    let first = times.iter().fold(NEVER, |first, time| first.min(time.map_or(NEVER, |time| time.0)));
-    (first < NEVER).then_some(Instant(first))
-}
-
 impl Engine {
     /// Handles the events and the due timers, and adds all results to `output`. `now` must never go
     /// backwards.
@@ -396,7 +387,7 @@ impl Engine {
             Role::Primary => {
                 let empty_vote = if self.has_log_backlog() { None } else { self.empty_vote_at() };
                 let quorum_check = self.leadership.quorum_check_at(&self.cx, &self.proposer);
-                earliest([quorum_check, self.progress_check_at(), empty_vote])
+                Instant::earliest([quorum_check, self.progress_check_at(), empty_vote])
             }
             Role::Inactive | Role::Initializing => None,
         };
@@ -416,7 +407,7 @@ impl Engine {
             self.reads.deadline(&self.cx),
             self.admission.deadline(),
         ];
-        earliest(timers)
+        Instant::earliest(timers)
     }
 
     /// Whether work is left over, so that the engine has to be called again at once.

@@ -20,6 +20,16 @@ impl Instant {
     pub fn since(self, earlier: Instant) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
+
+    /// The earliest of these deadlines. The last instant counts as none. Every turn of the loop computes
+    /// several, and `flatten().min()` can compile to more than a thousand instructions.
+    #[must_use]
+    #[inline]
+    pub fn earliest<const N: usize>(deadlines: [Option<Instant>; N]) -> Option<Instant> {
+        const NEVER: u64 = u64::MAX;
+        let first = deadlines.iter().fold(NEVER, |first, at| first.min(at.map_or(NEVER, |at| at.0)));
+        (first < NEVER).then_some(Instant(first))
+    }
 }
 
 /// Like `Duration::as_micros`, but saturates at 64 bits, which avoids the slower arithmetic with 128.

@@ -372,14 +372,15 @@ impl Log {
         }
         drop(writer);
 
-        let result = appended.map(|write| self.finish_durable_write(write));
+        let now = self.shared.clock.now();
+        let result = appended.map(|write| self.finish_durable_write(now, write));
         let mut state = self.state.lock();
         if !has_appended {
             // A failed device takes no more batches, so drop them. Otherwise a stopping replica would wait
             // for them.
             state.queue.clear();
         }
-        state.end_write(self.shared.clock.now());
+        state.end_write(now);
         self.shared.progress.set_writing(None);
 
         // If the loop waits for this write, `write_here` returns the result. Otherwise the mailbox carries
@@ -397,8 +398,8 @@ impl Log {
     }
 
     /// Updates the counters and completes the batches, after their records have become durable.
-    fn finish_durable_write(&self, write: PendingWrite) -> Written {
-        let took = self.shared.clock.now().since(write.started);
+    fn finish_durable_write(&self, now: Instant, write: PendingWrite) -> Written {
+        let took = now.since(write.started);
         let has_records = write.batches.through().is_some();
         if has_records {
             self.shared.counters.log_written(self.writer.lock().vote_lens.iter().copied(), took);

@@ -193,7 +193,7 @@ impl Driver {
         if !self.may_run_node() {
             return Some(PAUSE_POLL_INTERVAL);
         }
-        let deadline = [self.node.deadline(), self.net.deadline(), wake_at].into_iter().flatten().min();
+        let deadline = Instant::earliest([self.node.deadline(), self.net.deadline(), wake_at]);
         deadline.map(|at| self.shared.clock.until(at))
     }
 

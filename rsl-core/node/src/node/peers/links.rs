@@ -66,7 +66,7 @@ impl Link {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        earlier_of(self.reply_wait.map(|wait| wait.until), self.reset_at)
+        Instant::earliest([self.reply_wait.map(|wait| wait.until), self.reset_at])
     }
 }
 
@@ -185,7 +185,7 @@ impl Links {
                 start_wait(link);
             }
         }
-        self.due_at = earlier_of(self.due_at, Some(until));
+        self.due_at = Instant::earliest([self.due_at, Some(until)]);
     }
 
     /// Starts the wait for the answer to a probe of this member.
@@ -195,7 +195,7 @@ impl Links {
         // undecodable, and reconnecting would not help.
         if let Some(link) = self.links.get_mut(&member).filter(|link| link.answered_at.is_some()) {
             link.reply_wait.get_or_insert(ReplyWait { until, is_probed: false });
-            self.due_at = earlier_of(self.due_at, Some(until));
+            self.due_at = Instant::earliest([self.due_at, Some(until)]);
         }
     }
 
@@ -292,7 +292,7 @@ impl Links {
             link.reset_at = Some(now + link.resend_pause);
             link.resend_pause = (link.resend_pause * 2).clamp(FIRST_RESEND_PAUSE, self.reply_timeout);
         }
-        self.due_at = earlier_of(self.due_at, link.reset_at);
+        self.due_at = Instant::earliest([self.due_at, link.reset_at]);
     }
 
     /// Returns the actions that are due for silent connections. Skips connections that are closed or have
@@ -334,10 +334,6 @@ impl Links {
             assert!(cx.state.request_queue.limit() == smallest, "the smallest size limit counts [V7-44]");
         }
     }
-}
-
-fn earlier_of(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
-    [one, other].into_iter().flatten().min()
 }
 
 /// Sends a status query, which every member answers at once, to test the connection.
