@@ -10,7 +10,8 @@ use super::state_check::answers::Answers;
 use super::{Answer, ValueCheck};
 use crate::service_data::clients::Known;
 use crate::service_data::{
-    Clients, Fingerprint, Key, KeyedCommand, Kind, NoAnswer, Position, Request, RequestId, Rules, Time,
+    Clients, Fingerprint, Key, KeyedCommand, Kind, NoAnswer, PREFETCHED_KEYS, Position, Request, RequestId,
+    Rules, Time,
 };
 
 /// The outcome of a request.
@@ -88,6 +89,12 @@ impl<T: Answer> Batch<'_, T> {
         // The positions that an operator has ordered to skip, from this decree on.
         let all_skipped = &self.rules.skipped;
         let skipped = &all_skipped[all_skipped.partition_point(|skip| skip.decree < self.vote.decree())..];
+        let mut keys_ahead =
+            self.vote.request_slices().filter_map(|request| match Request::parse(request).ok()?.kind {
+                Kind::Keyed(key) => Some(key),
+                _ => None,
+            });
+        let mut keys_seen = 0;
         for (index, request) in (0..).zip(self.vote.request_slices().map(Request::read)) {
             // Only a state in memory may stop in the middle of a batch. A state on disk would commit the
             // partial batch.
@@ -101,6 +108,10 @@ impl<T: Answer> Batch<'_, T> {
                     Some(DedupId::Numbered(id, (self.fingerprint)(request.command)))
                 }
                 Kind::Keyed(key) => {
+                    if keys_seen % PREFETCHED_KEYS == 0 {
+                        self.clients.read().keys.prefetch(keys_ahead.by_ref());
+                    }
+                    keys_seen += 1;
                     let command = KeyedCommand { bytes: request.command, fingerprint_of: self.fingerprint };
                     Some(DedupId::Keyed(key, command))
                 }

@@ -13,6 +13,7 @@ use std::io::{self, Read, Write};
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 use rsl_core_protocol::wire::checksum;
 
+pub(crate) use self::index::GROUP as PREFETCHED_KEYS;
 use self::table::{Entry, Table};
 use super::clients::{read_bytes, write_bytes};
 use super::{Fingerprint, Key, NoAnswer, RequestHash, Time};
@@ -137,6 +138,11 @@ impl Keys {
         if self.is_on {
             self.ahead = self.ahead.saturating_add(by);
         }
+    }
+
+    /// Makes [`find`](Self::find) quicker for the first [`PREFETCHED_KEYS`] of these keys.
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = Key>) {
+        self.table.prefetch(keys.map(|key| key.hash));
     }
 
     /// Returns `None` if the request must be applied, and otherwise its stored answer or an error. `written`

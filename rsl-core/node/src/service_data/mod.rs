@@ -24,7 +24,7 @@ pub use self::clients::{Clients, NoAnswer};
 pub use self::digest_record::{Basis, DigestRecord};
 pub use self::fingerprint::Fingerprint;
 pub use self::keys::KEY_COST;
-pub(crate) use self::keys::KeyedCommand;
+pub(crate) use self::keys::{KeyedCommand, PREFETCHED_KEYS};
 pub use self::request::{BadRequest, Key, Kind, Request, RequestHash, RequestId, TIMEKEEPING, Time};
 pub use self::rules::{Rules, load_head, saved_by};
 pub use self::time_search::{Dating, TimePlace, TimeSearch};

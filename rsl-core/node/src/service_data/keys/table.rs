@@ -11,8 +11,8 @@ use crate::service_data::SUMMED_ENTRIES;
 
 /// Limits how much a growing chunk moves and leaves unused.
 const CHUNK_LEN: u32 = 128;
-/// Of the entries that expire at the same time, at most this many join the `drop_queue` at once. All keys
-/// expire together while the time of the set stands still.
+/// At most this many entries join the `drop_queue` at once. If more expire at the same time, they are a
+/// *crowd*, and each further one joins when it comes. That happens while the time of the set stands still.
 const MAX_QUEUED_AT_ONCE: u32 = 32 * CHUNK_LEN;
 /// An answer of up to this length takes no more room in an entry than a pointer to it.
 const SHORT_ANSWER: usize = 22;
@@ -142,6 +142,12 @@ impl Table {
         Some((address.until, self.at(address)))
     }
 
+    pub(super) fn prefetch(&self, hashes: impl Iterator<Item = Hash>) {
+        if let Some(index) = &self.index {
+            index.prefetch(hashes);
+        }
+    }
+
     /// All entries in the order of their hashes, each with its expiry.
     pub(super) fn by_hash(&self) -> impl Iterator<Item = (u64, &Entry)> {
         // Half of the hash is copied, so that the sort seldom reads an entry.
@@ -161,14 +167,19 @@ impl Table {
         if let Some(index) = &mut self.index {
             index.insert(hash, Address { until, place });
         }
-        if has_answer && self.is_queued(Address { until, place }) {
+        let is_queued = Some(until) <= self.queued_until;
+        if place == MAX_QUEUED_AT_ONCE && !is_queued {
+            // The queue is still short now. Later, each of these insertions would miss the cache.
+            self.queue_first_entries(until);
+        }
+        if has_answer && (is_queued || place >= MAX_QUEUED_AT_ONCE) {
             self.drop_queue.insert((until, hash, place));
         }
     }
 
-    /// Whether the entry at this address is in `drop_queue` while it has an answer.
-    fn is_queued(&self, address: Address) -> bool {
-        Some(address.until) <= self.queued_until || address.place >= MAX_QUEUED_AT_ONCE
+    /// Whether the entries that expire at `until` are in `drop_queue` while they have an answer.
+    fn is_queued(&self, until: u64) -> bool {
+        Some(until) <= self.queued_until || self.chunks.contains_key(&(until, MAX_QUEUED_AT_ONCE))
     }
 
     /// Puts an entry after the others that expire at `until`, and returns its place.
@@ -188,7 +199,8 @@ impl Table {
         if place < start + CHUNK_LEN {
             chunk.push(entry);
         } else {
-            self.chunks.insert((until, place), vec![entry]);
+            // After a full chunk, the next one will probably fill too.
+            self.chunks.entry((until, place)).or_insert(Vec::with_capacity(CHUNK_LEN as usize)).push(entry);
         }
         place
     }
@@ -239,13 +251,19 @@ impl Table {
     fn queue_next_expiry(&mut self) {
         let from = self.queued_until.map_or(0, |until| until + 1);
         let (&(until, _), _) = self.chunks.range((from, 0)..).next().expect("an entry has the counted bytes");
+        if !self.is_queued(until) {
+            self.queue_first_entries(until);
+        }
+        self.queued_until = Some(until);
+    }
+
+    fn queue_first_entries(&mut self, until: u64) {
         let chunks = self.chunks.range((until, 0)..(until, MAX_QUEUED_AT_ONCE));
         let answered = chunks
             .flat_map(|(id, chunk)| with_addresses(*id, chunk))
             .filter(|(_, entry)| entry.answer().is_some())
             .map(|(address, entry)| (until, entry.hash, address.place));
         self.drop_queue.extend(answered);
-        self.queued_until = Some(until);
     }
 
     pub(super) fn check_invariants(&self) {
@@ -259,8 +277,9 @@ impl Table {
             assert!(self.entries().count() == self.len, "exactly the stored keys count against the memory");
             let bytes: u64 = self.entries().map(|(_, entry)| entry.answer_len()).sum();
             assert!(self.answer_bytes == bytes, "exactly the stored answers count against the memory");
-            let is_queued =
-                |(address, entry): &(Address, &Entry)| entry.answer().is_some() && self.is_queued(*address);
+            let is_queued = |(address, entry): &(Address, &Entry)| {
+                entry.answer().is_some() && self.is_queued(address.until)
+            };
             let queued = self.entries().filter(is_queued).count();
             assert!(self.drop_queue.len() == queued, "no answer is passed over when answers are dropped");
         }
@@ -289,7 +308,7 @@ mod tests {
         let crowd = u64::from(MAX_QUEUED_AT_ONCE) + 100;
         (0..crowd).rev().for_each(|number| table.insert(2, entry(number)));
         table.insert(1, entry(crowd));
-        assert_eq!(table.drop_queue.len(), 100);
+        assert_eq!(table.drop_queue.len() as u64, crowd);
         let lost = |table: &Table| -> Vec<u64> {
             table
                 .by_hash()
