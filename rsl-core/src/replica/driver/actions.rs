@@ -6,6 +6,7 @@
 use std::mem;
 use std::sync::Arc;
 
+use super::wake_ups::LONG_DECREE;
 use super::{Driver, TurnOutcome};
 use crate::engine::{Apply, Destination, Engine, Question, Role};
 use crate::node::files::check_directory;
@@ -122,15 +123,17 @@ impl Driver {
     }
 
     /// Whether `work` may wait for a later wake-up of the execution thread. That is so only at a running
-    /// secondary, for plain decrees that no caller or watcher waits for.
+    /// secondary, for short, plain decrees that no caller or watcher waits for.
     fn can_wait(&self, work: &[Apply]) -> bool {
         let is_running_secondary = self.node.role() == Role::Secondary && !self.has_ended;
         if !is_running_secondary || work.is_empty() {
             return false;
         }
-        let is_decree_without_caller =
-            |apply: &Apply| matches!(apply, Apply::Execute { tokens, change: None, .. } if tokens.is_empty());
-        work.iter().all(is_decree_without_caller) && !self.machine.is_watched()
+        let is_short_and_without_caller = |apply: &Apply| {
+            matches!(apply, Apply::Execute { vote, tokens, change: None, .. }
+                if tokens.is_empty() && vote.request_count() < LONG_DECREE)
+        };
+        work.iter().all(is_short_and_without_caller) && !self.machine.is_watched()
     }
 
     fn observe(&self, observation: &Observation) {

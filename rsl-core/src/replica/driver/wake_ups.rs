@@ -8,6 +8,9 @@ use crate::types::Instant;
 
 /// The first decree that is queued this long after a wake-up causes the next one.
 const WAKE_UP_INTERVAL: Duration = Duration::from_millis(2);
+/// A decree of this many requests is worth a wake-up of its own. It is then executed while the next one is
+/// synced.
+pub(super) const LONG_DECREE: u32 = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct WakeUps {
