@@ -1,14 +1,17 @@
 //! Writes that can be submitted at any member, and not only at the leader.
 
+use std::future::{pending, poll_fn};
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::calls::with_deadline;
+use super::budget::Reservation;
+use super::calls::{AnswerFuture, with_deadline};
 use super::handle::answer_of;
-use super::machine::timed_cookie;
+use super::machine::{Outcome, timed_cookie};
 use super::{Replicable, Replicated, RequestId, WriteError};
-use crate::node::replicated::{Failure, Kind, Next};
+use crate::node::replicated::{Failure, Kind, Next, Retries};
 use crate::replica::{Cookie, Refused, timer};
 
 /// The extra time that a write waits after its timeout. In this time, the replica can still report that no
@@ -16,6 +19,25 @@ use crate::replica::{Cookie, Refused, timer};
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(250);
 /// The pause between two polls of a replica that restores its state.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A write that was handed to the replica. It has all that a further attempt needs.
+struct Forwarded<'a, Answer> {
+    /// The call of the latest attempt, or why the replica has refused it.
+    attempt: Result<AnswerFuture<'a, Outcome<Answer>>, Refused>,
+    /// Holds the command's bytes of `queue_limit` until the call returns.
+    _reservation: Option<Reservation<'a>>,
+    request: Bytes,
+    begun: Instant,
+    until: Instant,
+    retries: Retries,
+}
+
+/// How a write has begun. The rare cases are boxed, because they would enlarge the future of every call.
+enum Start<'a, Answer, Rest> {
+    Forwarded(Forwarded<'a, Answer>),
+    Failed(Box<WriteError>),
+    MustWait(Pin<Box<Rest>>),
+}
 
 impl<A: Replicable> Replicated<A> {
     /// Like [`write`](Self::write), but can be called on any member. The command is forwarded to the leader
@@ -50,31 +72,56 @@ impl<A: Replicable> Replicated<A> {
         self.forward(Kind::Checked(id), command, timeout).await
     }
 
-    /// Forwards a command to the leader, and repeats it as long as its kind and the timeout allow.
-    pub(super) async fn forward(
+    /// Forwards a command to the leader, and repeats it as long as its kind and the timeout allow. The write
+    /// begins before the first poll, so that the future need not hold the arguments.
+    pub(super) fn forward(
         &self,
         kind: Kind,
         command: &A::Command,
         timeout: Duration,
-    ) -> Result<A::Answer, WriteError> {
+    ) -> impl Future<Output = Result<A::Answer, WriteError>> {
         let begun = Instant::now();
         let until = timer::deadline_after(begun, timeout);
-        // This holds the command's bytes of `queue_limit` until the call returns.
+        let begin = move |request, reservation| {
+            let retries =
+                self.inner.machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
+            let attempt = self.attempt(&request, until);
+            Ok(Forwarded { attempt, _reservation: reservation, request, begun, until, retries })
+        };
+
         let mut reservation = None;
-        let (request, mut place) =
-            self.encode_request(kind, command, Some(until), &mut reservation, None).await?;
-        let mut retries =
-            self.inner.machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
+        let mut start = match self.encode_at_once(kind, command, &mut reservation).transpose() {
+            Some(request) => match request.and_then(|request| begin(request, reservation)) {
+                Ok(write) => Start::Forwarded(write),
+                Err(error) => Start::Failed(Box::new(error)),
+            },
+            None => Start::MustWait(Box::pin(async move {
+                let (request, place) =
+                    self.wait_and_encode(kind, command, Some(until), &mut reservation, None).await?;
+                let mut write = begin(request, reservation)?;
+                drop(place);
+                self.await_forwarded(&mut write).await
+            })),
+        };
+        async move {
+            match start {
+                Start::Forwarded(ref mut write) => self.await_forwarded(write).await,
+                Start::Failed(error) => Err(*error),
+                Start::MustWait(ref mut rest) => rest.await,
+            }
+        }
+    }
 
+    /// Waits for the outcome of a write, and repeats the write as long as its `retries` allow.
+    async fn await_forwarded<'a>(
+        &'a self,
+        write: &mut Forwarded<'a, A::Answer>,
+    ) -> Result<A::Answer, WriteError> {
         loop {
-            let call = self.inner.machine.calls.begin_until(until + REFUSAL_TIMEOUT);
-            let submitted = self.submit_for_forwarding(&request, timed_cookie(call.number()), until);
-            drop(place.take());
-
             // Return a final result. Otherwise classify the failure, so that `retries` can judge it.
-            let (failure, error) = match submitted {
-                Ok(()) => {
-                    let result = match call.answer_or_timeout().await {
+            let (failure, error) = match &mut write.attempt {
+                Ok(call) => {
+                    let result = match poll_fn(move |context| call.poll_answer_or_timeout(context)).await {
                         Some(outcome) => answer_of(outcome),
                         None => Err(WriteError::Unknown(self.leader())),
                     };
@@ -87,25 +134,33 @@ impl<A: Replicable> Replicated<A> {
                 }
                 // The replica is restarting in place, so pause before the next attempt.
                 Err(Refused::ShuttingDown) if !self.is_ending() => {
-                    call.withdraw();
-                    let poll_at = until.min(Instant::now() + RESTORE_POLL_INTERVAL);
-                    // This rare wait is boxed. Otherwise it would enlarge the future of every call, which
-                    // wastes processor cache.
-                    Box::pin(with_deadline(poll_at, std::future::pending::<()>())).await;
+                    let poll_at = write.until.min(Instant::now() + RESTORE_POLL_INTERVAL);
+                    Box::pin(with_deadline(poll_at, pending::<()>())).await;
                     (Failure::NotTaken, WriteError::NotTaken)
                 }
-                Err(refused) => {
-                    call.withdraw();
-                    (Failure::Refused, self.refusal(refused))
-                }
+                Err(refused) => (Failure::Refused, self.refusal(*refused)),
             };
 
-            match retries.failed(failure, begun.elapsed()) {
-                Next::Retry => {}
+            match write.retries.failed(failure, write.begun.elapsed()) {
+                Next::Retry => write.attempt = self.attempt(&write.request, write.until),
                 Next::Fail => return Err(error),
                 Next::FailAsUnknown => return Err(WriteError::Unknown(self.leader())),
             }
         }
+    }
+
+    /// Registers a call, and hands its request to the replica.
+    fn attempt(
+        &self,
+        request: &Bytes,
+        until: Instant,
+    ) -> Result<AnswerFuture<'_, Outcome<A::Answer>>, Refused> {
+        let call = self.inner.machine.calls.begin_until(until + REFUSAL_TIMEOUT);
+        if let Err(refused) = self.submit_for_forwarding(request, timed_cookie(call.number()), until) {
+            call.withdraw();
+            return Err(refused);
+        }
+        Ok(call)
     }
 
     /// Submits only to a running replica. One that is restoring its state would hold the request until the

@@ -107,7 +107,7 @@ pub fn write_keyed<A: Replicable>(
     command: &A::Command,
     timeout: Duration,
 ) -> impl Future<Output = Result<A::Answer, WriteError>> {
-    // This is no `async fn`, whose future would hold the key twice more.
+    // This is no `async fn`, whose future would hold the key twice more. So the write begins at once.
     member.forward(Kind::Keyed(key), command, timeout)
 }
 

@@ -205,7 +205,7 @@ impl<T> AnswerFuture<'_, T> {
         std::future::poll_fn(|context| self.poll_answer_or_timeout(context)).await
     }
 
-    fn poll_answer_or_timeout(&mut self, context: &Context<'_>) -> Poll<Option<T>> {
+    pub(super) fn poll_answer_or_timeout(&mut self, context: &Context<'_>) -> Poll<Option<T>> {
         assert!(!self.has_ended, "a call has one answer");
         let calls = &mut self.calls.table.lock().calls;
         if let Call::Waiting { waker, deadline } = &mut calls[self.number] {

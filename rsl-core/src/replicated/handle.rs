@@ -151,10 +151,17 @@ impl<A: Replicable> Replicated<A> {
     /// [`WriteError::is_not_executed`] tells whether the command can be repeated without harm.
     pub async fn write(&self, command: &A::Command) -> Result<A::Answer, WriteError> {
         let mut reservation = None;
-        let call = {
-            let (request, _place) =
-                self.encode_request(Kind::Command, command, None, &mut reservation, None).await?;
-            self.submit(request, cookie_of)?
+        // The block keeps the request and a large error out of the future.
+        let call = 'submitted: {
+            if let Some(request) = self.encode_at_once(Kind::Command, command, &mut reservation)? {
+                break 'submitted self.submit(request, cookie_of)?;
+            }
+            Box::pin(async {
+                let (request, _place) =
+                    self.wait_and_encode(Kind::Command, command, None, &mut reservation, None).await?;
+                self.submit(request, cookie_of)
+            })
+            .await?
         };
         answer_of(call.await)
     }
@@ -182,7 +189,7 @@ impl<A: Replicable> Replicated<A> {
     pub async fn write_once(&self, id: RequestId, command: &A::Command) -> Result<A::Answer, WriteError> {
         let mut reservation = None;
         let (mut request, mut place) =
-            self.encode_request(Kind::Numbered(id), command, None, &mut reservation, None).await?;
+            self.encode_request(Kind::Numbered(id), command, &mut reservation, None).await?;
         let machine = &self.inner.machine;
         let command = Request::parse(&request).expect("it was just encoded").command;
         let id_and_fingerprint = (id, machine.core.fingerprint(command));

@@ -68,8 +68,13 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
-        let key = with_request(self.key(key.as_ref(), retention)?, request.as_ref());
-        self.forward(Kind::Keyed(key), command, timeout).await
+        // The block frees what the caller has passed by value, and keeps the hashes out of the future.
+        {
+            let (key, request) = (key, request);
+            let key = with_request(self.key(key.as_ref(), retention)?, request.as_ref());
+            self.forward(Kind::Keyed(key), command, timeout)
+        }
+        .await
     }
 
     pub(super) fn key(&self, key: &[u8], retention: Duration) -> Result<Key, WriteError> {

@@ -19,7 +19,7 @@ impl<A: Replicable> Replicated<A> {
         let mut requests = Vec::with_capacity(commands.len());
         let mut place = None;
         for command in commands {
-            let encoded = self.encode_request(Kind::Command, command, None, &mut reservation, place).await?;
+            let encoded = self.encode_request(Kind::Command, command, &mut reservation, place).await?;
             requests.push(encoded.0);
             place = encoded.1;
         }

@@ -136,7 +136,7 @@ pub(super) fn encode<'a, C: Codec>(
     // `try_with`, because a destructor may submit a command after `BUFFER` has been destroyed.
     let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
     if buffer.capacity() < MIN_FREE_LEN {
-        buffer = BytesMut::with_capacity(BUFFER_LEN);
+        buffer = new_buffer();
     }
 
     if let Err(why) = encode_into(&mut buffer, envelope, command, budget, reservation) {
@@ -149,6 +149,17 @@ pub(super) fn encode<'a, C: Codec>(
     let request = buffer.split().freeze();
     keep(buffer, request.len());
     Ok(request)
+}
+
+/// An empty buffer in this processor's cache. The loop's thread has read that memory last. One pass over it
+/// is quicker than a cache miss in each request.
+#[cold]
+fn new_buffer() -> BytesMut {
+    let mut buffer = BytesMut::with_capacity(BUFFER_LEN);
+    buffer.resize(BUFFER_LEN, 0);
+    std::hint::black_box(&buffer);
+    buffer.clear();
+    buffer
 }
 
 /// Keeps the buffer for the next request, unless one of `length` bytes has enlarged it.

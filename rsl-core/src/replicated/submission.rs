@@ -2,7 +2,6 @@
 //! command needs, and until this member knows the time of the set.
 
 use std::future::pending;
-use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -25,14 +24,6 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A request, and its place at the gate if it has waited. The caller keeps the place until the request is
 /// queued, and not across any wait.
 type Encoded<'a> = (Bytes, Option<Box<Place<'a>>>);
-
-/// The result of the first attempt to encode a request. The rare cases are boxed, because they would
-/// otherwise enlarge the future of every call, which wastes processor cache.
-enum FirstAttempt<Wait> {
-    Encoded(Bytes),
-    Failed(Box<WriteError>),
-    MustWait(Pin<Box<Wait>>),
-}
 
 impl<A: Replicable> Replicated<A> {
     /// Reserves space under `queue_limit` for the commands of a call, without copying them. Every write holds
@@ -81,46 +72,43 @@ impl<A: Replicable> Replicated<A> {
             .map_err(|error| self.refusal_of_budget(error.into()))
     }
 
-    /// Encodes a command as a request, first waiting until the command can be submitted. The wait ends at the
-    /// deadline `until`. Without a deadline, the call waits only while this member is the leader. A call
-    /// without a `reservation` gets one for this command, before it waits. `place` is the one that an earlier
-    /// command of the call has got.
-    pub(super) fn encode_request<'a>(
+    /// Encodes a command as a request, unless it must wait. Then the caller continues with
+    /// [`wait_and_encode`](Self::wait_and_encode), in a box. With thousands of open calls, each byte of their
+    /// futures costs processor cache.
+    #[inline]
+    pub(super) fn encode_at_once<'a>(
         &'a self,
         kind: Kind,
         command: &A::Command,
-        until: Option<Instant>,
         reservation: &mut Option<Reservation<'a>>,
-        place: Option<Box<Place<'a>>>,
-    ) -> impl Future<Output = Result<Encoded<'a>, WriteError>> {
-        // This is no `async fn`, so that only the rare wait keeps the arguments.
-        let attempt = if place.is_some() || self.inner.gate.is_occupied() {
-            Ok(Err(TooEarly::Clocks))
-        } else {
-            self.try_encode(kind, command, reservation)
-        };
-        let first = match attempt {
-            Ok(Ok(request)) => FirstAttempt::Encoded(request),
-            Ok(Err(_)) => FirstAttempt::MustWait(Box::pin(self.wait_and_encode(
-                kind,
-                command,
-                until,
-                reservation,
-                place,
-            ))),
-            Err(error) => FirstAttempt::Failed(Box::new(error)),
-        };
-        async move {
-            let wait = match first {
-                FirstAttempt::Encoded(request) => return Ok((request, None)),
-                FirstAttempt::Failed(error) => return Err(*error),
-                FirstAttempt::MustWait(wait) => wait,
-            };
-            wait.await
+    ) -> Result<Option<Bytes>, WriteError> {
+        if self.inner.gate.is_occupied() {
+            return Ok(None);
         }
+        self.try_encode(kind, command, reservation).map(Result::ok)
     }
 
-    async fn wait_and_encode<'a>(
+    /// Encodes a command for the leader, after a wait if that is needed. `place` is the one that an earlier
+    /// command of the call has got.
+    pub(super) async fn encode_request<'a>(
+        &'a self,
+        kind: Kind,
+        command: &A::Command,
+        reservation: &mut Option<Reservation<'a>>,
+        place: Option<Box<Place<'a>>>,
+    ) -> Result<Encoded<'a>, WriteError> {
+        if place.is_none()
+            && let Some(request) = self.encode_at_once(kind, command, reservation)?
+        {
+            return Ok((request, None));
+        }
+        Box::pin(self.wait_and_encode(kind, command, None, reservation, place)).await
+    }
+
+    /// Encodes a command as a request, first waiting until the command can be submitted. The wait ends at the
+    /// deadline `until`. Without a deadline, the call waits only while this member is the leader. A call
+    /// without a `reservation` gets one for this command, before it waits.
+    pub(super) async fn wait_and_encode<'a>(
         &'a self,
         kind: Kind,
         command: &A::Command,

@@ -143,3 +143,14 @@ async fn kept_request_hashes_open() {
     assert!(matches!(send(&member, "plain", "any", "a=9").await, Err(WriteError::OtherCommand)));
     assert_eq!(member.read(|texts| texts.0["a"].clone()).await.unwrap(), "3");
 }
+
+/// With thousands of open writes, cache misses in their futures cost more than the protocol.
+#[test]
+fn the_futures_of_writes_are_small() {
+    fn size<F>(_: impl FnOnce(&'static Replicated<Texts>, &'static String) -> F) -> usize {
+        size_of::<F>()
+    }
+    let plain = size(|member, command| member.write(command));
+    let keyed = size(|member, command| member.write_idempotent("key", "request", HOUR, command, HOUR));
+    assert!(plain <= 128 && keyed <= 400, "{plain} and {keyed} bytes");
+}
