@@ -250,7 +250,7 @@ fn submit_wish(
         let are_newcomers_silent = match &refusal {
             ChangeRefused::Newcomers(absent) => absent.iter().all(|(_, why)| *why == Absence::Silent),
             // The member may be about to read its new certificate or secret.
-            ChangeRefused::Handshake { .. } => true,
+            ChangeRefused::Handshake(..) => true,
             _ => false,
         };
         let may_retry = are_newcomers_silent && begun.elapsed() < STEP_TIMEOUT && !has_ended(replica);

@@ -321,7 +321,8 @@ impl FailedHandshakes {
         else {
             return refusal;
         };
-        ChangeRefused::Handshake { member, asker: shared.node.id, reason: reason.clone() }
+        let own = shared.node.id;
+        ChangeRefused::Handshake(member, format!("member {own} fails in the TLS handshake with it: {reason}"))
     }
 }
 

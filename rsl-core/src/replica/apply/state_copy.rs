@@ -123,8 +123,8 @@ impl Read for ResumingReader<'_> {
     }
 }
 
-/// Asks the loop for the learn ports from which the state can be copied. `alone_since` is since when there are
-/// none.
+/// Asks the loop for the learn ports from which the state can be copied. `alone_since` is since when there
+/// are none.
 fn sources(
     shared: &Shared,
     executor: Executor<'_>,

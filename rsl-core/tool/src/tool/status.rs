@@ -20,8 +20,9 @@ use crate::tool::service_version;
 ///
 /// Each HOST:PORT is a learn port, or a packet port whose learn port is the next one. The query is a
 /// StatusQuery in version 1, which every replica can read; it changes nothing. The lines below the table show
-/// which replicas belong to which set, and which release they run; legacy replicas do not know their set.
-/// For a service on `Replicated`, it also shows the service's version at each member and in the set. Exit code 1 if a replica does not answer.
+/// which replicas belong to which set, and which release they run; legacy replicas do not know their set. For
+/// a service on `Replicated`, it also shows the service's version at each member and in the set. Exit code 1
+/// if a replica does not answer.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The replicas.

@@ -80,16 +80,9 @@ pub enum ChangeRefused {
         "member {0} is at {1}, but the primary listens in the other address family; give it an address in the family of the other members (see docs/ADMINISTRATION.md#addresses)"
     )]
     OtherFamily(MemberId, IpAddr),
-    /// A new or moved member runs, but one side refuses the other's certificate or secret.
-    #[error("member {member} runs, but member {asker} fails in the TLS handshake with it: {reason}")]
-    Handshake {
-        /// The new or moved member.
-        member: MemberId,
-        /// The member that has asked for its status.
-        asker: MemberId,
-        /// The error, as the asker sees it.
-        reason: String,
-    },
+    /// A new or moved member runs, but one side refuses the other's certificate or secret, as the text says.
+    #[error("member {0} runs, but {1}")]
+    Handshake(MemberId, String),
 }
 
 fn describe_absences(absent: &[(MemberId, Absence)]) -> String {
