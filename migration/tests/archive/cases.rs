@@ -159,7 +159,11 @@ fn a_ported_service_is_cut_at_a_decree_or_a_time() {
     let cut = refused["until"].as_str().unwrap();
     scene.assert_restores(1, &["--until", cut], &early);
     let words = ["restore", "archive", "--members", "1@127.0.0.1:4000", "--into", "new", "--until", cut];
-    assert_has(&scene.rsl(&words).unwrap(), "on the other machines, give --base ");
+    let first = scene.rsl(&words).unwrap();
+    let (_, advice) = first.split_once("on the other machines, give ").expect(&first);
+    let mut words = vec!["restore", "archive", "--members", "1@127.0.0.1:4000", "--into", "other"];
+    words.extend(advice.split_whitespace().take(4));
+    assert!(!scene.rsl(&words).unwrap().contains("on the other machines"));
     assert_has(&refusal(&scene, &["--until", "1"]), "before the oldest sound base");
     assert_has(&refusal(&scene, &["--until", "2001-01-01T00:00Z"]), "The earliest cut that works is --until");
     assert_has(&refusal(&scene, &["--until", "999999"]), "after the end of the archive");

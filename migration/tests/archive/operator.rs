@@ -215,6 +215,7 @@ fn a_healthy_set_raises_no_alarm(protection: Protection) {
     let is_delay = |line: &str| {
         let delays = [
             "it waits for the other founders of its set",
+            "the wait is over",
             "the set cannot count on this",
             "executes more slowly",
             "no majority accepts the log entries",

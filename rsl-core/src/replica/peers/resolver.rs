@@ -20,6 +20,8 @@ use crate::types::{LogLimit, MemberId, Node};
 
 /// How long to wait before retrying the look-up of a peer whose address was not found [WIRE-4].
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The name of a container has no address until it runs, and the members of a set start seconds apart.
+const WARN_AFTER: Duration = Duration::from_secs(10);
 /// The minimum interval between host name look-ups for a peer that also has a configured IP address. The
 /// limit is needed because both messages and connection failures trigger look-ups.
 const MIN_NAME_LOOK_UP_INTERVAL: Duration = Duration::from_secs(2);
@@ -328,8 +330,11 @@ impl Resolver {
 
     fn warn(&self, node: &Node, look_up_error: Option<String>) {
         let mut state = self.state.lock();
-        let now =
-            crate::types::Instant(0) + state.first_failure_at.get_or_insert_with(Instant::now).elapsed();
+        let since_first = state.first_failure_at.get_or_insert_with(Instant::now).elapsed();
+        if since_first < WARN_AFTER {
+            return tracing::debug!(member = %node.id, look_up_error, "a host name has no address yet");
+        }
+        let now = crate::types::Instant(0) + since_first;
         let Some(left_out) = state.warnings.allows(now, node.id) else { return };
         drop(state);
         let host = String::from_utf8_lossy(node.host());

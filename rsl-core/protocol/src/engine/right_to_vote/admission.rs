@@ -454,8 +454,13 @@ impl Admission {
     /// Lets the directory vote if the records that make up for the loss are durable. Returns the Prepare that
     /// was kept meanwhile, if any.
     pub(in crate::engine) fn admit_if_durable(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
-        let ended = self.loss.take_if(|loss| loss.admitting_append.is_some_and(|seq| cx.log.is_durable(seq)));
-        ended?.prepare
+        let ended =
+            self.loss.take_if(|loss| loss.admitting_append.is_some_and(|seq| cx.log.is_durable(seq)))?;
+        // The default log shows only warnings, and its last word would be that this replica does not vote.
+        if ended.reported.is_some() {
+            tracing::warn!("the wait is over: this replica votes now");
+        }
+        ended.prepare
     }
 
     /// Logs why this replica may not vote: at intervals, and soon after the reason has changed.

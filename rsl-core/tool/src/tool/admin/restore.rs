@@ -183,7 +183,10 @@ impl RestoreArgs {
         let plan = archive::plan(&disk, &self.file, self.until, self.base.map(Decree))?;
         let Done { mut text, mut fields } = self.restore_to(&plan.point, nodes, targets)?;
         let base = plan.point.backup_decree();
-        text += &format!("\non the other machines, give --base {base} --until {}", plan.point.cut());
+        let is_fixed = self.base.is_some() && matches!(self.until, Some(Moment::Position(_)));
+        if !is_fixed {
+            text += &format!("\non the other machines, give --base {base} --until {}", plan.point.cut());
+        }
         for warning in &plan.warnings {
             text += &format!("\nwarning: {}", escaped(warning));
         }

@@ -14,10 +14,11 @@ use super::bases::{Bases, NEEDS_CHECKPOINT, Pace, State};
 use super::clock::system_clock;
 use super::confirm::Confirmer;
 use super::follower::{Failure, Follower};
-use super::members::{FirstContact, Members, Replies, View};
+use super::members::{FirstContact, Members, Replies, View, failure};
 use super::outline::{Depth, Outline};
 use super::progress::Progress;
 use super::resume;
+use super::show::format_time;
 use super::store::Store;
 
 /// One fetch brings all entries of this time.
@@ -131,9 +132,8 @@ fn identify(
             // The given members may have left the set.
             return Ok(Some(store.set));
         } else {
-            let failures = replies
-                .into_iter()
-                .filter_map(|(address, reply)| Some(format!("{address}: {}", reply.err()?)));
+            let failures =
+                replies.into_iter().filter_map(|(address, reply)| Some(failure(&address, &reply.err()?)));
             let why = format!("no member answers ({})", failures.collect::<Vec<_>>().join("; "));
             if args.once {
                 return Err(why);
@@ -253,7 +253,15 @@ impl Archiver<'_> {
         match result.and(committed.map_err(Failure::Disk)) {
             Ok(()) => Ok(match (self.store.needed_base(), self.store.position()) {
                 (None, Some(decree)) => {
-                    format!("{dir} has the state of set {} after decree {decree}", self.store.set)
+                    let age = self
+                        .store
+                        .durably_caught_up()
+                        .map(|at| format!(", last caught up at {}", format_time(at)));
+                    format!(
+                        "{dir} has the state of set {} after decree {decree}{}",
+                        self.store.set,
+                        age.unwrap_or_default()
+                    )
                 }
                 _ => format!("{dir} has no base that leads to its newest entry"),
             }),

@@ -282,6 +282,11 @@ impl Shared {
     }
 }
 
+/// Says why `address` gives no answer. The error of a look-up names it already.
+pub(super) fn failure(address: &str, why: &str) -> String {
+    if why.starts_with(address) { why.to_owned() } else { format!("{address}: {why}") }
+}
+
 impl View {
     fn new(
         set: SetId,
@@ -300,7 +305,11 @@ impl View {
             let member = match reply {
                 Ok(member) => member,
                 Err(why) => {
-                    failures.push(format!("{address}: {why}"));
+                    // A member can be both given and listed.
+                    let failure = failure(&address, &why);
+                    if !failures.contains(&failure) {
+                        failures.push(failure);
+                    }
                     continue;
                 }
             };

@@ -25,7 +25,7 @@ fn writable(time: SystemTime) -> SystemTime {
     time.min(UNIX_EPOCH + std::time::Duration::from_secs(253_402_300_799))
 }
 
-fn format_time(time: SystemTime) -> String {
+pub(super) fn format_time(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(writable(time)).to_string()
 }
 

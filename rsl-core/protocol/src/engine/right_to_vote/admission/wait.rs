@@ -86,7 +86,7 @@ impl fmt::Display for Wait {
             Wait::Learning => f.write_str("it catches up with the others"),
             Wait::Founders { silent } => write!(
                 f,
-                "it waits for the other founders of its set: {}. The set seems to be new, so start these members",
+                "it waits for the other founders of its set: {}. A new or restored set needs them all, so start these members",
                 list(silent)
             ),
             Wait::Mark { command } => write!(
