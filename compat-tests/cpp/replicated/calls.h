@@ -92,6 +92,25 @@ inline void end_comes_last() {
     CHECK(at_the_end.get_future().get() == count);
 }
 
+inline void end_follows_reads() {
+    constexpr int count = 100;
+    std::atomic<int> completed{0};
+    const Replica bank = Replica::start(founder(1, 1)).value();
+    bank.write(add(0)).get();
+    std::promise<int> at_the_end;
+    bank.ended().then([&](rsl::Result<void>) { at_the_end.set_value(completed); });
+    bank.read(total_of).then([&](auto) {
+        for (int call = 0; call < count; ++call) {
+            bank.read(total_of).then([&](auto) {
+                if (completed == 0) bank.stop();
+                std::this_thread::sleep_for(3ms);
+                ++completed;
+            });
+        }
+    });
+    CHECK(at_the_end.get_future().get() == count);
+}
+
 inline void slow_reads() {
     Entries entries;
     const Replica bank = Replica::start(entries.in(founder(1, 1))).value();

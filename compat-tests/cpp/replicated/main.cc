@@ -22,6 +22,7 @@ int main(int count, char** words) {
         {"stopped", stopped}, {"writes", writes},   {"stream", stream},     {"versions", versions},     {"destruction", destruction},
         {"members", members}, {"backups", backups}, {"on_disk", on_disk},   {"shake", shake},           {"builds", builds},
         {"upgrades", upgrades}, {"copies", copies}, {"slow_reads", slow_reads}, {"end_comes_last", end_comes_last},
+        {"end_follows_reads", end_follows_reads},
         {"mistakes", mistakes}, {"web", web}, {"types", types}, {"kept", kept_directories}, {"deep", deepest_state},
         {"omissions", omissions}, {"time", advanced_time},
 #ifdef __linux__

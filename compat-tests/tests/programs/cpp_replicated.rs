@@ -57,6 +57,7 @@ tests! {
     results_come_by_waiting_future_and_callback: "results",
     a_write_passes_a_flood_of_slow_reads: "slow_reads",
     ended_completes_after_the_callbacks_of_earlier_writes: "end_comes_last",
+    ended_completes_after_the_callbacks_of_earlier_reads: "end_follows_reads",
     results_come_by_co_await: "coroutines",
     the_destructor_completes_every_call: "destruction",
     calls_after_a_stop_or_a_move_are_errors: "stopped",

@@ -346,8 +346,10 @@ pub unsafe extern "C" fn rsl_replica_ended(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
         let released = replica.released.clone();
+        let open_reads = replica.open_reads.clone();
         replica.spawn_wait_as(Kind::End, (done, ctx), async move |member| {
             let reason = member.ended().await;
+            open_reads.completed().await;
             // The ending thread may not have come to this yet, and the program may start again at once.
             if let Some(released) = released {
                 bindings::when_ended_by_itself(&member, move || released.unlock_store());

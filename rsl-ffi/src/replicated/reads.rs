@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rsl_core::replicated::Replicated;
 use rsl_core::replicated::bindings::{self, Confirmed};
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::application::Foreign;
 use super::callback::Inside;
@@ -58,12 +59,25 @@ impl Reads {
     }
 }
 
+/// Each group of a member shares this lock. A group queues again after each time slice, so its place in the
+/// queue does not keep the member's end from passing it.
+#[derive(Clone, Default)]
+pub(super) struct OpenReads(Arc<RwLock<()>>);
+
+impl OpenReads {
+    /// Waits for the groups that exist now. Later ones get no share, so they cannot prolong the wait.
+    pub(super) async fn completed(&self) {
+        drop(self.0.write().await);
+    }
+}
+
 pub(super) struct Group {
     /// For `rsl_cancel_wait`, the reads have consecutive numbers that begin with this one.
     first_number: u64,
     reads: Mutex<Reads>,
     member: Replicated<Foreign>,
     caller: Caller,
+    _open: Option<OwnedRwLockReadGuard<()>>,
 }
 
 impl Drop for Group {
@@ -81,7 +95,12 @@ pub(super) struct NewestGroup {
 }
 
 /// Adds a read to the newest group, or to a new one. Returns a new group, which the caller has to start.
-fn join((member, caller): &Running, slot: usize, read: Read) -> Option<(Arc<Group>, Start)> {
+fn join(
+    (member, caller): &Running,
+    slot: usize,
+    open: &OpenReads,
+    read: Read,
+) -> Option<(Arc<Group>, Start)> {
     let mut newest = caller.newest_group().lock();
     // A read that is alone saves a wake-up. Otherwise the wait for the completion thread collects a group.
     let mut start = Start::OnCallingThread;
@@ -104,6 +123,7 @@ fn join((member, caller): &Running, slot: usize, read: Read) -> Option<(Arc<Grou
         reads: Mutex::new(Reads { list: vec![Some(read)], open_count: 1, ..Reads::default() }),
         member: member.clone(),
         caller: caller.clone(),
+        _open: Arc::clone(&open.0).try_read_owned().ok(),
     });
     LAST_WAIT.set(group.first_number);
     *newest = NewestGroup { slot, group: Arc::downgrade(&group) };
@@ -114,7 +134,9 @@ impl rsl_replica {
     pub(super) fn begin_read(&self, function: ReadFunction, done: Done) -> Result<(), Fail> {
         let slot = Arc::as_ptr(&self.slot).addr();
         let read = Read { function, done, has_begun: false };
-        if let Some((group, start)) = self.with_running(Inside::State, |running| join(running, slot, read))? {
+        let new_group =
+            self.with_running(Inside::State, |running| join(running, slot, &self.open_reads, read))?;
+        if let Some((group, start)) = new_group {
             group.caller.spawn(Kind::Read, start, Arc::clone(&group).run(start));
         }
         Ok(())

@@ -10,6 +10,7 @@ use rsl_core::replicated::{Replicated, Settings, StartFailure, bindings};
 use super::application::{Foreign, Released, Table};
 use super::callback::Inside;
 use super::caller::Caller;
+use super::reads::OpenReads;
 use super::types::*;
 use crate::codes::{RSL_E_CONFIG, RSL_E_STATE, rsl_status};
 use crate::fatal::c_text;
@@ -31,6 +32,7 @@ pub struct rsl_replica {
     /// Signals that the application's `release` callback has returned. It is `None` for a member of a test
     /// set, because such a member is stopped only through the test set.
     pub(super) released: Option<Arc<Released>>,
+    pub(super) open_reads: OpenReads,
 }
 
 pub(super) fn wrong_setting(why: String) -> Fail {
@@ -159,13 +161,17 @@ pub unsafe extern "C" fn rsl_replica_start(
             let (pairs, replica) = unsafe { (pairs(settings, count)?, guard::out(replica)) };
             let replica = replica.map_err(|fail| fail.about("replica"))?;
             let slot = Arc::new(RwLock::new(Some(start(named(pairs)?, &table)?)));
-            replica.set(Box::into_raw(Box::new(rsl_replica { slot, released: Some(released) })));
+            replica.set(Box::into_raw(Box::new(rsl_replica::new(slot, Some(released)))));
             Ok(())
         })
     })
 }
 
 impl rsl_replica {
+    pub(super) fn new(slot: Slot, released: Option<Arc<Released>>) -> rsl_replica {
+        rsl_replica { slot, released, open_reads: OpenReads::default() }
+    }
+
     /// Returns the running member. Fails if the member is stopped, or if this thread is in a more restrictive
     /// kind of callback than `inside`.
     pub(super) fn running(&self, inside: Inside) -> Result<Running, Fail> {

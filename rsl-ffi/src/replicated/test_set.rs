@@ -191,7 +191,7 @@ pub unsafe extern "C" fn rsl_test_set_member(
 ) -> rsl_status {
     guard!(caught, [set = borrow(set), replica = out(replica)] {
         let slot = Arc::clone(&set.slots[set.index(member)?]);
-        replica.set(Box::into_raw(Box::new(rsl_replica { slot, released: None })));
+        replica.set(Box::into_raw(Box::new(rsl_replica::new(slot, None))));
         Ok(())
     })
 }
