@@ -1,12 +1,12 @@
 //! The recent status samples of all replicas.
 
 use std::collections::VecDeque;
-use std::net::ToSocketAddrs as _;
 use std::time::{Duration, Instant};
 
 use rsl_core::types::MemberSet;
 use rsl_core_protocol::wire::admin::Description;
 
+use crate::common::text_input::values::resolve;
 use crate::tool::ask::{self, Answer};
 
 /// The number of samples kept: ten minutes at the default interval.
@@ -91,9 +91,9 @@ pub(super) fn reason(error: String) -> String {
     without_address.map(|(_, reason)| reason.to_owned()).unwrap_or(error)
 }
 
-/// Whether `HOST:PORT` is one of `others`, as it is written or resolved.
+/// Whether an address is one of `others`, as it is written or resolved.
 fn is_among(address: &str, others: &[String]) -> bool {
-    let resolved = |name: &str| name.to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
+    let resolved = |name: &str| resolve(name).unwrap_or_default();
     let own = resolved(address);
     others.iter().any(|other| other == address || resolved(other).iter().any(|found| own.contains(found)))
 }
@@ -125,14 +125,15 @@ impl History {
         self.members = Some(members);
     }
 
-    /// Forgets the discovered replicas that `members` does not list at their address.
+    /// Forgets the discovered replicas that `members` does not list at their address, and those that have
+    /// turned out to be at an address from the command line.
     fn drop_former_members(&mut self, members: &MemberSet) {
         for index in (self.named..self.addresses.len()).rev() {
             let is_listed = members.nodes.iter().any(|node| {
                 ask::learn_address(node) == self.addresses[index]
                     && Some(node.id.to_string()) == self.ids[index]
             });
-            if is_listed {
+            if is_listed && !self.ids[..self.named].contains(&self.ids[index]) {
                 continue;
             }
             self.addresses.remove(index);
@@ -205,7 +206,43 @@ impl History {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
+    use bytes::Bytes;
+    use rsl_core::types::Node;
+
     use super::*;
+
+    fn one_member() -> MemberSet {
+        let node = Node {
+            id: "1".parse().unwrap(),
+            ip: Ipv4Addr::LOCALHOST,
+            rsl_port: 4000,
+            learn_port: 4001,
+            app_port: 0,
+            host_name: Bytes::new(),
+        };
+        MemberSet { nodes: vec![node], cookie: Bytes::new() }
+    }
+
+    #[test]
+    fn a_named_member_that_has_never_answered_counts_once() {
+        for address in ["127.0.0.1:4000", "127.0.0.1:4001", "1@127.0.0.1:4000"] {
+            let mut history = History::new(vec![address.to_owned()]);
+            history.follow(one_member());
+            assert_eq!(history.addresses, [address]);
+        }
+    }
+
+    #[test]
+    fn a_member_at_another_named_address_counts_once_when_it_has_answered() {
+        let mut history = History::new(vec!["127.0.0.2:4000".to_owned()]);
+        history.follow(one_member());
+        assert_eq!(history.addresses.len(), 2);
+        history.ids[0] = Some("1".to_owned());
+        history.follow(one_member());
+        assert_eq!(history.addresses, ["127.0.0.2:4000"]);
+    }
 
     #[test]
     fn a_reason_loses_its_address_and_nothing_else() {
