@@ -1,10 +1,11 @@
-//! `rsl backup` at a set whose saves fail, or whose digests all differ.
+//! `rsl backup` and `rsl archive` at a set whose saves fail, or whose digests all differ.
 
 #![cfg(unix)]
 
 use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
@@ -12,7 +13,7 @@ use rsl_core::replicated::{Application, StateDigest, StoreResult, restore_backup
 use rsl_core::testing::TestSet;
 use rsl_core_storage::{CheckpointReader, Listing, OsDisk};
 
-use crate::stores::{block_on, json, rsl, text};
+use crate::stores::{RSL, block_on, json, rsl, text};
 
 #[derive(Default)]
 struct Sum {
@@ -81,6 +82,30 @@ fn a_backup_turns_to_another_member_when_a_save_fails() {
         assert_eq!(code, Some(0), "{said}");
         assert!(said.contains("does not get on with its checkpoint"), "{said}");
         assert_eq!(rsl(&["verify", text(&file)]), (Some(0), String::new()));
+    });
+}
+
+#[test]
+fn an_archiver_says_that_its_checkpoint_does_not_come() {
+    block_on(async {
+        let failures = Arc::new(AtomicU64::new(0));
+        let shared = Arc::clone(&failures);
+        let (set, directory) = start(move || Sum { failures: Arc::clone(&shared), ..Sum::default() }).await;
+        failures.store(u64::MAX, SeqCst);
+        let list = json(&["member", "list", text(&directory)]);
+        let address = list["members"][0]["address"].as_str().unwrap();
+        let said = set.directory(0).join("said");
+        let mut command = Command::new(RSL);
+        command.args(["archive", address, text(&set.directory(0).join("archive"))]);
+        let mut archiver = command.stderr(fs::File::create(&said).unwrap()).spawn().unwrap();
+
+        let warns = |_| {
+            std::thread::sleep(std::time::Duration::from_secs(1));
+            fs::read_to_string(&said).unwrap().contains("RECOVERY.md#checkpoints-fail")
+        };
+        let has_warned = (0..120).any(warns);
+        archiver.kill().and_then(|()| archiver.wait()).unwrap();
+        assert!(has_warned, "{}", fs::read_to_string(&said).unwrap());
     });
 }
 

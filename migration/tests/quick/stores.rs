@@ -15,7 +15,7 @@ use rsl_core::testing::TestSet;
 use rsl_core_storage::{CheckpointReader, OsDisk};
 use serde_json::Value;
 
-const RSL: &str = env!("CARGO_BIN_EXE_rsl");
+pub(crate) const RSL: &str = env!("CARGO_BIN_EXE_rsl");
 const NEW_MEMBERS: &str = "7@127.0.0.1:4000";
 
 /// A sum in a file. Every transaction is written at once, so after a restart the store is ahead of what the

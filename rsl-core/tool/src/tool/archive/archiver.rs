@@ -348,7 +348,7 @@ impl Archiver<'_> {
         let is_caught_up = self.reached.as_ref().is_some_and(|reached| Arc::ptr_eq(reached, view));
         // The log begins after the first checkpoint. The bases say what becomes of that.
         let only_lacks_checkpoint = self.store.position().is_none()
-            && (matches!(bases, State::NeedsCheckpoint(_)) || self.bases.is_working());
+            && (matches!(bases, State::NeedsCheckpoint(_) | State::Waits(_)) || self.bases.is_working());
         let is_behind = !is_caught_up && !only_lacks_checkpoint;
         self.of_log.report(is_behind.then(|| self.follower.obstacle(&self.store, view)), self.progress);
         match bases {

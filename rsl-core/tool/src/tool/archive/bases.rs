@@ -26,6 +26,18 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 const FIRST_CHECKPOINT_PAUSE: Duration = Duration::from_secs(10);
 /// How long an archiver that keeps running waits for a checkpoint, like `rsl checkpoint`.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(600);
+/// A checkpoint that takes longer is an obstacle, because the service's `save` may be failing.
+const USUAL_CHECKPOINT_TIME: Duration = Duration::from_secs(20);
+/// The pause after a checkpoint that no member offers. The next one would most likely fare the same.
+const UNOFFERED_CHECKPOINT_PAUSE: Duration = Duration::from_secs(3600);
+
+/// What the thread does.
+#[derive(Clone, Copy)]
+enum Job {
+    Checkpoint { since: Instant },
+    Copy,
+    Deletion,
+}
 
 enum Done {
     /// The member that has saved, or `None` if the archiver may not administer.
@@ -48,6 +60,9 @@ pub(super) enum State {
 
 pub(super) const NEEDS_CHECKPOINT: &str = "no member has a checkpoint from which the archive can continue: run \
     `rsl checkpoint MEMBER` (see docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap)";
+
+const AWAITS_CHECKPOINT: &str = "the archive needs a checkpoint, and no member has completed the one that was \
+    asked for: if the state is not large, read their logs (see docs/RECOVERY.md#checkpoints-fail)";
 
 const AWAITS_CHOSEN_STATE: &str = "after `rsl choose-state`, the archive needs a new base, and no member has a \
     checkpoint of the chosen state yet: run `rsl checkpoint MEMBER`";
@@ -90,13 +105,11 @@ pub(super) struct Bases {
     members: Members,
     progress: Progress,
     known: Known,
-    job: Option<JoinHandle<Done>>,
+    job: Option<(Job, JoinHandle<Done>)>,
     copy_retry: Option<Retry>,
     /// What the last request for a checkpoint has led to, and when the next one may follow.
     checkpoint_retry: Option<Retry<State>>,
     deletion_retry: Option<Retry>,
-    /// The job is a deletion.
-    is_deleting: bool,
     /// The last base that this run has taken.
     taken: Option<Base>,
     /// When a member was last asked for its clock.
@@ -123,7 +136,6 @@ impl Bases {
             copy_retry: None,
             checkpoint_retry: None,
             deletion_retry: None,
-            is_deleting: false,
             taken: None,
             compared_clocks: None,
         }
@@ -132,8 +144,12 @@ impl Bases {
     /// `may_copy` says that the set has the history of the archive.
     pub(super) fn step(&mut self, store: &mut Store, view: &Arc<View>, may_copy: bool) -> io::Result<State> {
         self.collect(store)?;
-        if self.job.is_some() {
-            return Ok(State::Busy);
+        match self.job {
+            Some((Job::Checkpoint { since }, _)) if since.elapsed() >= USUAL_CHECKPOINT_TIME => {
+                return Ok(State::Waits(AWAITS_CHECKPOINT.to_owned()));
+            }
+            Some(_) => return Ok(State::Busy),
+            None => {}
         }
         self.compare_clocks(store, view);
         if let Some(expiry) = store.expired(self.keep)
@@ -142,8 +158,7 @@ impl Bases {
             store.begin_deleting(&expiry);
             let disk = Arc::clone(&store.disk);
             let dir = store.dir.clone();
-            self.is_deleting = true;
-            return self.start(move || {
+            return self.start(Job::Deletion, move || {
                 let result = expiry.delete(&*disk, &dir);
                 Done::Deletion(expiry, result)
             });
@@ -199,8 +214,7 @@ impl Bases {
         };
         let view = Arc::clone(view);
         let mut known = self.known;
-        self.is_deleting = false;
-        self.start(move || Done::Copy(copier.run(&view, &mut known), known))
+        self.start(Job::Copy, move || Done::Copy(copier.run(&view, &mut known), known))
     }
 
     fn ask_for_checkpoint(&mut self, store: &Store, view: &View) -> io::Result<State> {
@@ -213,16 +227,19 @@ impl Bases {
             Pace::Once(timeout) => timeout,
             Pace::Continuous => CHECKPOINT_TIMEOUT,
         };
-        self.is_deleting = false;
-        self.start(move || Done::Checkpoint(checkpoint_for_archive(addresses, set, timeout)))
+        let job = Job::Checkpoint { since: Instant::now() };
+        self.start(job, move || Done::Checkpoint(checkpoint_for_archive(addresses, set, timeout)))
     }
 
     fn note_checkpoint(&mut self, saver: Result<Option<MemberId>, String>) {
+        let is_saved = matches!(saver, Ok(Some(_)));
         let state = match saver {
             Ok(Some(member)) => {
                 self.progress.say(format_args!("member {member} has saved a checkpoint for the archive"));
                 State::Waits(format!(
-                    "no member that answers offers the checkpoint that member {member} has saved"
+                    "no member that answers offers the checkpoint that member {member} has saved. While max_set_version \
+                     holds the set's version, a newer build offers none: end the hold, or use `rsl backup` \
+                     meanwhile (see docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap)"
                 ))
             }
             Ok(None) => State::NeedsCheckpoint(NEEDS_CHECKPOINT.to_owned()),
@@ -231,7 +248,11 @@ impl Bases {
             }
         };
         let earlier = self.checkpoint_retry.as_ref();
-        self.checkpoint_retry = Some(Retry::beginning_with(FIRST_CHECKPOINT_PAUSE, earlier, state));
+        let mut retry = Retry::beginning_with(FIRST_CHECKPOINT_PAUSE, earlier, state);
+        if is_saved {
+            retry.at = Instant::now() + UNOFFERED_CHECKPOINT_PAUSE;
+        }
+        self.checkpoint_retry = Some(retry);
     }
 
     /// Lets a member's clock bear out a leap of this one, such as after a long pause. Only a `Replicated`
@@ -255,11 +276,11 @@ impl Bases {
     }
 
     pub(super) const fn is_deleting(&self) -> bool {
-        self.is_deleting && self.is_working()
+        matches!(self.job, Some((Job::Deletion, _)))
     }
 
-    fn start(&mut self, job: impl FnOnce() -> Done + Send + 'static) -> io::Result<State> {
-        self.job = Some(std::thread::Builder::new().name("bases".to_owned()).spawn(job)?);
+    fn start(&mut self, job: Job, work: impl FnOnce() -> Done + Send + 'static) -> io::Result<State> {
+        self.job = Some((job, std::thread::Builder::new().name("bases".to_owned()).spawn(work)?));
         Ok(State::Busy)
     }
 
@@ -269,12 +290,16 @@ impl Bases {
 
     /// Takes the result of a job that has ended.
     pub(super) fn collect(&mut self, store: &mut Store) -> io::Result<()> {
-        let Some(job) = self.job.take_if(|job| job.is_finished()) else { return Ok(()) };
+        let Some((_, job)) = self.job.take_if(|(_, job)| job.is_finished()) else { return Ok(()) };
         self.progress.set_copied(None);
         match job.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
             Done::Checkpoint(saver) => self.note_checkpoint(saver),
             Done::Copy(outcome, known) => {
                 self.known = known;
+                // A checkpoint was offered, so another one may help.
+                if let Some(retry) = &mut self.checkpoint_retry {
+                    retry.at = retry.at.min(Instant::now() + retry.pause);
+                }
                 match outcome {
                     Outcome::Taken(base, standing, member) => {
                         self.copy_retry = None;
