@@ -21,8 +21,18 @@ impl Watcher {
     }
 
     /// Returns the present holder, and at each further call waits for another. `None` means that the lock is
-    /// free. A holder that has come and gone between two reads is left out.
+    /// free. A holder that has come and gone between two reads is left out. After an error, the holder is
+    /// told again, even if it is the same.
     pub async fn next(&mut self) -> Result<Option<Holder>, ReadError> {
+        let holder = self.next_change().await;
+        if holder.is_err() {
+            self.told = None;
+            self.is_current = false;
+        }
+        holder
+    }
+
+    async fn next_change(&mut self) -> Result<Option<Holder>, ReadError> {
         loop {
             // An expiry is no command, so only the state shows it. Any update may have advanced the time.
             if self.is_current {
