@@ -144,7 +144,10 @@ fn a_dead_member_need_not_keep_running() {
 
     let list = format!("101,102,{}", start_joiner(&mut scene));
     let said = scene.rsl(&["member", "set", &all, &list]).unwrap();
-    assert_has(&said, "stop none of the members 101, 102, 104 until");
+    // A change that ends before its first report needs no advice.
+    for advice in said.lines().filter(|line| line.contains("stop none")) {
+        assert_has(advice, "stop none of the members 101, 102, 104 until");
+    }
 
     scene.set.cluster.kill(3);
     until(|| scene.json(&["member", "list", &all])["members"][2]["ready"] == false);

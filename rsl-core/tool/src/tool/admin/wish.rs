@@ -239,7 +239,7 @@ fn awaited_edit(submitted: &Edit, recorded: &Wanted) -> Edit {
 
 /// Polls one member at a time until the recorded wish is met, or replaced by another.
 fn watch(set: &mut Set, submitted: &Edit, recorded: Wanted, bar: &ProgressBar) -> Result<(), String> {
-    if let Some(advice) = keep_running_advice(set, &recorded) {
+    if let Some(advice) = keep_running_advice(&recorded, || set.down()) {
         // The operator sees either the bar or the lines of progress.
         bar.println(super::escaped(&advice));
         set.progress(advice);
@@ -291,7 +291,7 @@ fn watch(set: &mut Set, submitted: &Edit, recorded: Wanted, bar: &ProgressBar) -
         Ok(Ending::Replaced) => Err(Obstacle::Replaced.to_string()),
         // The wait has timed out.
         Err(why) => {
-            let advice = keep_running_advice(set, &last_report);
+            let advice = keep_running_advice(&last_report, || set.down());
             let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
             Err(format!(
                 "{why}; the set continues by itself: `rsl member list` shows its status, and `rsl member cancel` ends the change{advice}"
@@ -308,14 +308,14 @@ fn next_member(members: &MemberSet, id: MemberId) -> MemberId {
 
 /// Names the machines that a change needs if it replaces voters. A new one may get its vote while the old
 /// ones still have theirs, and the majority then counts both. Members that are down already are left out.
-fn keep_running_advice(set: &mut Set, report: &Wanted) -> Option<String> {
+fn keep_running_advice(report: &Wanted, down: impl FnOnce() -> Vec<MemberId>) -> Option<String> {
     let wanted = report.wanted.as_ref()?;
     let stays = |node: &Node| wanted.get(node.id).is_some_and(Node::is_voting);
     if report.members.voters().all(stays) {
         return None;
     }
     let leaving = report.members.voters().filter(|node| !stays(node));
-    let down = set.down();
+    let down = down();
     let running = leaving.chain(wanted.voters()).filter(|node| !down.contains(&node.id));
     let names: Vec<String> = running.map(|node| node.id.to_string()).collect();
     if names.is_empty() {
@@ -346,6 +346,16 @@ mod tests {
     fn report(members: MemberSet, wanted: Option<MemberSet>) -> Wanted {
         let configuration = if wanted.is_some() { 2 } else { 3 };
         Wanted { configuration, members, wanted, obstacle: None, early_voter: None }
+    }
+
+    #[test]
+    fn only_running_members_have_to_keep_running() {
+        let replaces = report(members(&[1, 2, 3], &[4]), Some(members(&[1, 2, 4], &[])));
+        let advice = |down: &[u64]| {
+            keep_running_advice(&replaces, || down.iter().map(|id| MemberId::from_number(*id)).collect())
+        };
+        assert_eq!(advice(&[]).unwrap(), "stop none of the members 3, 1, 2, 4 until the change has ended");
+        assert_eq!(advice(&[3]).unwrap(), "stop none of the members 1, 2, 4 until the change has ended");
     }
 
     #[test]
