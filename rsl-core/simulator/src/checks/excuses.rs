@@ -105,7 +105,7 @@ excuses! {
     ];
     /// Ends when all members follow one history again.
     ShortFork: Safety, waives [NO_FORK, LIVENESS, UNNOTICED_FORK], rows [
-        "For decrees before its checkpoint, a member keeps only some hashes",
+        "For log entries before its checkpoint, a member keeps only some hashes",
     ];
     /// Holds only for a fork that has another excuse, and lies before the checkpoint with which a member has
     /// started on a damaged `identity.dat`. Ends when all members follow one history again.
