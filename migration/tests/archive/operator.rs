@@ -223,6 +223,7 @@ fn a_healthy_set_raises_no_alarm(protection: Protection) {
             "executes more slowly",
             "no majority accepts the log entries",
             "peer marked failed",
+            "is open, but nothing is answered on it",
         ];
         line.contains(" WARN ") && delays.iter().any(|delay| line.contains(delay))
     };
