@@ -28,7 +28,7 @@ const FIRST_CHECKPOINT_PAUSE: Duration = Duration::from_secs(10);
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(600);
 /// A checkpoint that takes longer is an obstacle, because the service's `save` may be failing.
 const USUAL_CHECKPOINT_TIME: Duration = Duration::from_secs(20);
-/// The pause after a checkpoint that no member offers. The next one would most likely fare the same.
+/// The pause after a checkpoint that its member does not offer. The next one would most likely fare the same.
 const UNOFFERED_CHECKPOINT_PAUSE: Duration = Duration::from_secs(3600);
 
 /// What the thread does.
@@ -98,6 +98,30 @@ impl<Why> Retry<Why> {
     }
 }
 
+/// A checkpoint that a member has saved for the archive, and that no copy has found yet.
+#[derive(Clone, Copy)]
+struct Saved {
+    member: MemberId,
+    at: Instant,
+}
+
+impl Saved {
+    /// Why to ask for no other checkpoint. The latest round, which does not show this one, began at `round`.
+    fn obstacle(self, round: Instant, does_member_answer: bool) -> Option<State> {
+        if round < self.at {
+            return Some(State::Busy);
+        }
+        (does_member_answer && round < self.at + UNOFFERED_CHECKPOINT_PAUSE).then(|| {
+            State::Waits(format!(
+                "no member that answers offers the checkpoint that member {} has saved. While max_set_version \
+                 holds the set's version, a newer build offers none: end the hold, or use `rsl backup` meanwhile \
+                 (see docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap)",
+                self.member
+            ))
+        })
+    }
+}
+
 pub(super) struct Bases {
     every: Duration,
     keep: Duration,
@@ -109,6 +133,7 @@ pub(super) struct Bases {
     copy_retry: Option<Retry>,
     /// What the last request for a checkpoint has led to, and when the next one may follow.
     checkpoint_retry: Option<Retry<State>>,
+    saved: Option<Saved>,
     deletion_retry: Option<Retry>,
     /// The last base that this run has taken.
     taken: Option<Base>,
@@ -135,6 +160,7 @@ impl Bases {
             job: None,
             copy_retry: None,
             checkpoint_retry: None,
+            saved: None,
             deletion_retry: None,
             taken: None,
             compared_clocks: None,
@@ -218,6 +244,10 @@ impl Bases {
     }
 
     fn ask_for_checkpoint(&mut self, store: &Store, view: &View) -> io::Result<State> {
+        let answers = |id| view.members.iter().any(|member| member.id() == id);
+        if let Some(state) = self.saved.and_then(|saved| saved.obstacle(view.begun, answers(saved.member))) {
+            return Ok(state);
+        }
         if let Some(retry) = self.checkpoint_retry.as_ref().filter(|retry| retry.is_pending()) {
             return Ok(retry.why.clone());
         }
@@ -232,15 +262,11 @@ impl Bases {
     }
 
     fn note_checkpoint(&mut self, saver: Result<Option<MemberId>, String>) {
-        let is_saved = matches!(saver, Ok(Some(_)));
+        self.saved = saver.clone().ok().flatten().map(|member| Saved { member, at: Instant::now() });
         let state = match saver {
             Ok(Some(member)) => {
                 self.progress.say(format_args!("member {member} has saved a checkpoint for the archive"));
-                State::Waits(format!(
-                    "no member that answers offers the checkpoint that member {member} has saved. While max_set_version \
-                     holds the set's version, a newer build offers none: end the hold, or use `rsl backup` \
-                     meanwhile (see docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap)"
-                ))
+                State::Waits(format!("no member offers the checkpoint that member {member} has saved"))
             }
             Ok(None) => State::NeedsCheckpoint(NEEDS_CHECKPOINT.to_owned()),
             Err(why) => {
@@ -248,11 +274,7 @@ impl Bases {
             }
         };
         let earlier = self.checkpoint_retry.as_ref();
-        let mut retry = Retry::beginning_with(FIRST_CHECKPOINT_PAUSE, earlier, state);
-        if is_saved {
-            retry.at = Instant::now() + UNOFFERED_CHECKPOINT_PAUSE;
-        }
-        self.checkpoint_retry = Some(retry);
+        self.checkpoint_retry = Some(Retry::beginning_with(FIRST_CHECKPOINT_PAUSE, earlier, state));
     }
 
     /// Lets a member's clock bear out a leap of this one, such as after a long pause. Only a `Replicated`
@@ -297,9 +319,7 @@ impl Bases {
             Done::Copy(outcome, known) => {
                 self.known = known;
                 // A checkpoint was offered, so another one may help.
-                if let Some(retry) = &mut self.checkpoint_retry {
-                    retry.at = retry.at.min(Instant::now() + retry.pause);
-                }
+                self.saved = None;
                 match outcome {
                     Outcome::Taken(base, standing, member) => {
                         self.copy_retry = None;
@@ -332,5 +352,23 @@ impl Bases {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_member_that_answers_after_its_save_without_the_checkpoint_suggests_a_hold() {
+        let (second, before) = (Duration::from_secs(1), Instant::now());
+        let saved = Saved { member: MemberId::from_number(2), at: before + second };
+        let after = saved.at + second;
+        assert_eq!(saved.obstacle(before, true), Some(State::Busy));
+        assert!(
+            matches!(saved.obstacle(after, true), Some(State::Waits(why)) if why.contains("end the hold"))
+        );
+        assert_eq!(saved.obstacle(after, false), None, "another member is asked");
+        assert_eq!(saved.obstacle(after + UNOFFERED_CHECKPOINT_PAUSE, true), None);
     }
 }

@@ -111,7 +111,8 @@ pub(super) fn checkpoint_of(answer: &ask::Answer) -> Option<Decree> {
 pub(super) struct View {
     /// The time for which `target` holds: when the round began, or an earlier one under a legacy primary.
     pub(super) as_of: SystemTime,
-    /// When the round ended.
+    /// When the round began, and when it ended.
+    pub(super) begun: Instant,
     pub(super) ended: Instant,
     /// The replicas with the identity of the set, secondaries first. Some may be former members.
     pub(super) members: Vec<Member>,
@@ -258,7 +259,7 @@ impl Members {
 
 impl Shared {
     fn survey(&self, ports: &mut Ports, sightings: &mut Sightings) -> View {
-        let asked = SystemTime::now();
+        let (asked, begun) = (SystemTime::now(), Instant::now());
         loop {
             let roster = self.roster.lock();
             let configuration = roster.configuration;
@@ -276,7 +277,7 @@ impl Shared {
             // After news of other members, the round is repeated with them.
             if roster.configuration == configuration {
                 let passed_before = self.view.lock().as_ref().map(|view| view.passed);
-                return View::new(self.set, asked, replies, &roster.members, passed_before, sightings);
+                return View::new(self.set, asked, begun, replies, &roster.members, passed_before, sightings);
             }
         }
     }
@@ -291,6 +292,7 @@ impl View {
     fn new(
         set: SetId,
         asked: SystemTime,
+        begun: Instant,
         replies: Replies,
         listed: &MemberSet,
         passed_before: Option<Decree>,
@@ -346,6 +348,7 @@ impl View {
         let proved = legacy.and_then(|vote| sightings.add(Sighting { vote: *vote, asked }));
         View {
             as_of: proved.map_or(asked, |proved| proved.asked),
+            begun,
             ended: Instant::now(),
             passed,
             ballot: confirmed.or(proved.map(|proved| proved.vote.ballot)),
