@@ -29,9 +29,6 @@ pub struct Locks {
     last_fencing: u64,
     /// The time that the members agree on, since 1970. Their own clocks would give each another result.
     now: Duration,
-    /// Whether leases existed when the time last advanced. One more tick then follows the last expiry, in
-    /// case that came with a repeated write, of which a watcher gets no update.
-    had_leases: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -119,13 +116,12 @@ impl Timed for Locks {
             // The limit matters after an operator has set the time back.
             lock.expires = (lock.expires + outage).min(now + LEASE);
         }
-        self.had_leases = !self.locks.is_empty();
         self.locks.retain(|_, lock| lock.expires > now);
         self.now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     }
 
     fn alarm(&self) -> Option<SystemTime> {
-        let ticks = self.had_leases || !self.locks.is_empty();
-        ticks.then(|| self.locks.values().map(|lock| lock.expires).fold(self.now() + TICK, SystemTime::min))
+        let first_expiry = self.locks.values().map(|lock| lock.expires).min()?;
+        Some(first_expiry.min(self.now() + TICK))
     }
 }

@@ -73,8 +73,6 @@ fn a_lease_ends_on_time_after_its_last_renewal_and_the_ticks_stop() {
     locks.advance(START + TICK);
     let end = end_of_lease(&mut locks, Duration::ZERO);
     assert_eq!(end, START + TICK / 2 + LEASE);
-    assert_eq!(locks.alarm(), Some(end + TICK), "one more tick tells the watchers");
-    locks.advance(end + TICK);
     assert_eq!(locks.alarm(), None);
 }
 

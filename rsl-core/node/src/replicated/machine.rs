@@ -229,6 +229,7 @@ impl<A: ByteApplication> Core<A> {
         };
 
         let head = Head::of(vote, state.time);
+        let has_rung = state.alarm.is_some_and(|alarm| alarm <= head.time);
         // The state counts as half-applied until the batch is complete, so every early return leaves it so.
         state.is_torn = true;
         let outcome = match TooOld::check(head.version, self.traits.version) {
@@ -257,7 +258,7 @@ impl<A: ByteApplication> Core<A> {
         state.is_torn = false;
         let took = meter.end(count);
         service.apply_totals.lock().add(took);
-        self.recent.add(vote, state.time, unapplied, state.answers.take());
+        self.recent.add(vote, state.time, has_rung, unapplied, state.answers.take());
         self.publish(&mut state, &service, Some(head));
         drop(state);
         callers.release();
@@ -484,7 +485,8 @@ impl<A: ByteApplication> Core<A> {
     /// Tells the host when the application wants to be woken next.
     fn set_alarm(&self, state: &mut State<A>, host: &impl CoreHost) -> io::Result<()> {
         if self.keeps_time() {
-            host.set_alarm(Alarm { at: state.application.alarm()?, reached: state.time });
+            state.alarm = state.application.alarm()?;
+            host.set_alarm(Alarm { at: state.alarm, reached: state.time });
         }
         Ok(())
     }

@@ -26,6 +26,9 @@ pub struct AppliedDecree {
     time: Time,
     /// The indexes of the repeated and the skipped requests, in ascending order.
     unapplied: Vec<u32>,
+    /// The batch has reached the alarm, but has no request that the stream would show. Its first request
+    /// then stands for the alarm.
+    has_hidden_alarm: bool,
     answers: Encoded,
     /// The byte offset of each request whose index is a multiple of [`OFFSET_INTERVAL`]. Computed by the
     /// first reader that needs an offset.
@@ -78,6 +81,9 @@ impl AppliedDecree {
         let first = if from.decree < self.vote.decree() { 0 } else { from.index as usize };
         self.requests_near(first).filter_map(move |(index, request)| {
             let position = Position { decree: self.vote.decree(), index };
+            if self.has_hidden_alarm {
+                return (position >= from && index == 0).then_some((position, None));
+            }
             let request = Request::read(request);
             let command = request.kind.has_command().then_some(request.command);
             let belongs_in_stream =
@@ -118,8 +124,13 @@ impl Recent {
         *self.kept.lock() = Kept { entries: VecDeque::new(), bytes: 0, oldest };
     }
 
-    pub(super) fn add(&self, vote: &Vote, time: Time, unapplied: Vec<u32>, answers: Encoded) {
-        let entry = AppliedDecree { vote: vote.clone(), time, unapplied, answers, offsets: OnceLock::new() };
+    /// `has_rung` says that the time of the batch has reached the application's alarm.
+    pub(super) fn add(&self, vote: &Vote, time: Time, has_rung: bool, unapplied: Vec<u32>, answers: Encoded) {
+        let offsets = OnceLock::new();
+        let mut entry =
+            AppliedDecree { vote: vote.clone(), time, unapplied, has_hidden_alarm: false, answers, offsets };
+        // If a repeated write brings the time that the alarm waits for, no request for the alarm follows.
+        entry.has_hidden_alarm = has_rung && entry.commands(Position::default()).next().is_none();
         let kept = &mut *self.kept.lock();
         kept.bytes += entry.size();
         kept.entries.push_back(Arc::new(entry));

@@ -32,6 +32,8 @@ pub struct State<A> {
     /// The last decree whose commands the state contains.
     pub(super) decree: Decree,
     pub(super) time: Time,
+    /// When the application wants to be woken, as it has said after the last batch or load.
+    pub(super) alarm: Option<Time>,
     pub(super) rules: Rules,
     pub(super) answers: Answers,
     fingerprint: fn(&[u8]) -> Fingerprint,
@@ -74,6 +76,7 @@ impl<A: ByteApplication> State<A> {
             run: 0,
             decree: Decree::ZERO,
             time: Time::default(),
+            alarm: None,
             rules: Rules::default(),
             answers: Answers::default(),
             is_torn: false,

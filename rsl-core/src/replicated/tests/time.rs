@@ -74,6 +74,28 @@ async fn a_lease_ends_by_itself_also_under_another_leader() {
     assert_eq!(set.same_state(Lease::clone).await.ended, [ended.time.duration_since(UNIX_EPOCH).unwrap()]);
 }
 
+/// The repeat comes from a member whose clock is ahead, so the leader never submits the alarm.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_shows_an_alarm_that_a_repeated_write_has_reached() {
+    const HOUR: u64 = 3_600_000;
+    let set = TestSet::start(1, Lease::default).await;
+    let (member, id) = (set.member(set.leader().await), RequestId { client: 1, number: 1 });
+    let mut stream = member.stream(Position::default());
+    let begun = SystemTime::now();
+    for minutes in [0, 30, 90, 120] {
+        let time = Time::reaching(begun + Duration::from_mins(minutes));
+        let request = super::encode(Kind::Numbered(id), Some(time), &HOUR, u64::MAX, true).unwrap();
+        member.submit(request, machine::cookie_of).unwrap().await.map(drop).unwrap();
+    }
+    set.write(&(2 * HOUR)).await;
+    let mut updates = Vec::new();
+    while updates.last().is_none_or(|(command, _)| *command != Some(2 * HOUR)) {
+        let applied = stream.next().await.unwrap();
+        updates.push((applied.command, applied.time.duration_since(begun).unwrap().as_secs() / 60));
+    }
+    assert_eq!(updates, [(Some(HOUR), 0), (None, 90), (Some(2 * HOUR), 120)]);
+}
+
 /// A state without `Timed`. It answers with the time of the command.
 #[derive(Default, Serialize, Deserialize)]
 struct Untimed(Vec<SystemTime>);
