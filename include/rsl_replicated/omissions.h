@@ -117,7 +117,9 @@ public:
     void refuse() const {
         if (found_.empty()) return;
         throw Error(Code::Invalid,
-                    found_ + "Append such a field to the list in serialize. If it is left out on purpose, call rsl::skip(archive, field) there",
+                    found_ + "If such a field is left out on purpose, call rsl::skip(archive, field) in serialize, which changes no bytes. "
+                             "Otherwise append it to the list. In a set that already runs, that needs an upgrade of the service "
+                             "(see docs/SERVICES.md#upgrade-your-service)",
                     true);
     }
 

@@ -27,6 +27,17 @@ static partial class OmissionTests
     }
 
     [Test]
+    static async Task APrivateFieldThatNoPropertyCanCarryFailsTheStart()
+    {
+        await Refuses<Hidden>("Hidden.cents ", "Hidden.items ", "Hidden.tip ");
+        string why = (await Fails(Failure.Failed, () => TestSet.StartAsync(1, () => new Function<Hidden, long>(one => one.Sum())))).Message;
+        Contains("JsonIgnoreCondition.WhenWriting)]. Any other cure adds a field", why);
+
+        await using var set = await TestSet.StartAsync(1, () => new Function<Recomputed, long>(one => one.Sum()));
+        Equal(9, await set.WriteAsync(new Recomputed(3)));
+    }
+
+    [Test]
     static async Task EveryPartOfACommandOrAnAnswerIsChecked()
     {
         await Refuses<Box<Dictionary<string, (int, Pay[])>>>("Pay.Cents ");
@@ -119,6 +130,31 @@ static partial class OmissionTests
     sealed record Pay
     {
         internal long Cents { get; init; }
+    }
+
+    sealed class Hidden()
+    {
+        private readonly List<long> items = [];
+        private readonly long tip;
+        private long cents;
+
+        internal Hidden(long tip) : this() => this.tip = tip;
+
+        public string? Memo { get; set; }
+
+        internal void Add(long more) => items.Add(cents += more);
+
+        internal long Sum() => cents + tip;
+    }
+
+    sealed record Recomputed(long Cents)
+    {
+        private readonly long twice = 2 * Cents;
+
+        [JsonIgnore]
+        private long? sum;
+
+        internal long Sum() => sum ??= Cents + twice;
     }
 
     interface IAmount

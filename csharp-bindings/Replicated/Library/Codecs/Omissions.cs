@@ -15,6 +15,11 @@ namespace Rsl;
 
 internal static class Omissions
 {
+    /// <summary>Ends the refusal. In a set that exists, the first cure that comes to mind would stop the members with the earlier build.</summary>
+    internal const string Advice =
+        "[JsonIgnore] changes no bytes. If the state saves the same type, write [JsonIgnore(Condition = JsonIgnoreCondition.WhenWriting)]. "
+        + "Any other cure adds a field, so a set that already runs needs an upgrade of the service (see docs/SERVICES.md#upgrade-your-service).";
+
     /// <summary>Returns a sentence with the cure for each such value. A codec without a contract is not judged.</summary>
     internal static List<string> Of(JsonTypeInfo? whole)
     {
@@ -54,7 +59,7 @@ internal static class Omissions
             JsonTypeInfoKind.Enumerable or JsonTypeInfoKind.Dictionary => !contract.Type.IsArray && typeof(IEnumerable).IsAssignableFrom(platform),
             JsonTypeInfoKind.None or _ => false,
         };
-        return from member in isJudged ? own.SelectMany(type => ValuesOf(contract, type)) : []
+        return from member in isJudged ? own.SelectMany(type => ValuesOf(contract, type)).Concat(PrivateValuesOf(own)) : []
                where !IsMarked(member) && !contract.Properties.Any(property => Covers(contract, property, member))
                select $"{TypeCheck.NameOf(member.DeclaringType!)}.{member.Name} is not in the JSON, so its value would be lost. {CureOf(contract, member)}";
     }
@@ -80,6 +85,23 @@ internal static class Omissions
         .. type.GetFields(Shape.Declared).Where(field => !field.IsPrivate),
     ];
 
+    /// <summary>The private fields of a type and its bases, unless a property with a body may carry them, or keep a cache in them.</summary>
+    private static IEnumerable<FieldInfo> PrivateValuesOf(List<Type> types)
+    {
+        bool hasBodies = types.SelectMany(type => type.GetProperties(Shape.Declared))
+            .SelectMany(property => property.GetAccessors(nonPublic: true)).Any(accessor => !accessor.IsAbstract && !IsGenerated(accessor));
+        return hasBodies ? [] : types.SelectMany(type => type.GetFields(Shape.Declared))
+            .Where(field => field.IsPrivate && !IsGenerated(field) && !field.Name.StartsWith('<') && !IsMadeAgain(field));
+    }
+
+    /// <summary>Whether only the constructor that the JSON calls can give the field its value.</summary>
+    private static bool IsMadeAgain(FieldInfo field) =>
+        field.IsInitOnly && (field.FieldType == typeof(string) || !typeof(IEnumerable).IsAssignableFrom(field.FieldType))
+        && field.DeclaringType!.GetConstructors(Shape.Declared).Where(one => !IsGenerated(one)).ToList() is var constructors
+        && (field.DeclaringType.IsValueType ? constructors.All(one => one.IsDefined(typeof(JsonConstructorAttribute))) : constructors.Count == 1);
+
+    private static bool IsGenerated(MemberInfo member) => member.IsDefined(typeof(CompilerGeneratedAttribute));
+
     /// <summary>Whether others can set the property, and the JSON cannot restore the private field that has its name.</summary>
     private static bool SetsLostField(JsonTypeInfo contract, PropertyInfo property) =>
         property.SetMethod is { IsPrivate: false } && !IsMarked(property) && !contract.Properties.Any(one => Covers(contract, one, property))
@@ -88,7 +110,7 @@ internal static class Omissions
 
     /// <summary>A property that has only a getter of its own keeps a computed value in its field.</summary>
     private static bool IsAutomatic(PropertyInfo property) =>
-        BackingField(property) is not null && (property.CanWrite || property.GetMethod!.IsDefined(typeof(CompilerGeneratedAttribute)));
+        BackingField(property) is not null && (property.CanWrite || IsGenerated(property.GetMethod!));
 
     private static FieldInfo? BackingField(PropertyInfo property) =>
         property.DeclaringType!.GetField($"<{property.Name}>k__BackingField", Shape.Declared);

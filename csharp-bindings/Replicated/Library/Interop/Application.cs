@@ -70,7 +70,7 @@ internal sealed partial class Application
     {
         if (Binding.Omitted is [_, ..] omitted)
         {
-            throw new NotSupportedException(string.Join(' ', omitted));
+            throw new NotSupportedException($"{string.Join(' ', omitted)} {Omissions.Advice}");
         }
         object state = create(store) ?? throw new InvalidOperationException("The factory has returned null.");
         if (!CreatedStates.TryAdd(state, null))
