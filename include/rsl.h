@@ -1347,8 +1347,8 @@ public:
 
     // Takes the defaults for new services of docs/SETTINGS.md in this object's later calls of Initialize. Values of RSLConfigParam and
     // Options that differ from their defaults win, and so does SetRSLSetting. Only for sets without legacy members.
-    // LoadState is then called again on this object, and must replace its whole state, also with NULL. Initialize warns of that until
-    // the service sets "reload_in_place". A ported service calls UseRSLFastDefaults instead.
+    // The process still ends after a handover or the copy of a checkpoint, unless the service sets "reload_in_place".
+    // A ported service calls UseRSLFastDefaults instead.
     void UseRSLNewServiceDefaults() { rsl_machine_use_new_service_defaults(m_rsl_.Handle(this)); }
 
     // For a ported service: takes only those of these defaults that make writes and fail-overs faster and change no callback's

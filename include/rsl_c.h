@@ -866,10 +866,9 @@ rsl_status RSL_CALL rsl_machine_set(struct rsl_machine *machine, const char *nam
 // docs/SETTINGS.md). They are overridden by rsl_machine_set, by the environment, and by any value in
 // rsl_config that differs from its legacy default. Use this only in sets without legacy members.
 //
-// These defaults change the contract of the callbacks. Most importantly, load_state may be called again on a
-// state that is in use, and must then replace the whole state, even if the reader is NULL. The machine warns
-// about this at each start, until the application sets reload_in_place explicitly. A ported service should
-// call rsl_machine_use_fast_defaults instead.
+// These defaults change the contract of the callbacks, so a ported service should call
+// rsl_machine_use_fast_defaults instead. The process still ends after a handover or the copy of a
+// checkpoint, unless you set reload_in_place.
 rsl_status RSL_CALL rsl_machine_use_new_service_defaults(struct rsl_machine *machine);
 
 // Like rsl_machine_use_new_service_defaults, but for a ported service. It applies only the defaults that

@@ -46,8 +46,8 @@ namespace ManagedRSLib
         /// <summary>
         /// Takes the defaults for new services of docs/SETTINGS.md in the later calls of Initialize. Values of the configuration
         /// that differ from their legacy defaults win, and so does SetRSLSetting. Use it only in sets without legacy members.
-        /// LoadState is then called again on this object, and must replace its whole state, also with null. Initialize warns of
-        /// that until the service sets "reload_in_place". A ported service calls <see cref="UseRSLFastDefaults"/> instead.
+        /// The process still ends after a handover or the copy of a checkpoint, unless the service sets "reload_in_place".
+        /// A ported service calls <see cref="UseRSLFastDefaults"/> instead.
         /// </summary>
         public static void UseRSLNewServiceDefaults(this ManagedRSLStateMachine machine)
         {

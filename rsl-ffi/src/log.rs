@@ -229,7 +229,7 @@ pub(crate) fn notify(level: i32, log_id: i32, title: &str) {
 }
 
 /// Logs a warning, and also notifies the application, because the log may go unread.
-pub(crate) fn warn_and_notify(title: &str) {
+fn warn_and_notify(title: &str) {
     tracing::warn!("{title}");
     if !NOTIFIES_WARNINGS.load(Ordering::Relaxed) {
         notify(LEVEL_WARNING, LOG_RSL, title);

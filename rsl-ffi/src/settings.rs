@@ -40,10 +40,9 @@ pub unsafe extern "C" fn rsl_machine_set(
 /// docs/SETTINGS.md). They are overridden by rsl_machine_set, by the environment, and by any value in
 /// rsl_config that differs from its legacy default. Use this only in sets without legacy members.
 ///
-/// These defaults change the contract of the callbacks. Most importantly, load_state may be called again on a
-/// state that is in use, and must then replace the whole state, even if the reader is NULL. The machine warns
-/// about this at each start, until the application sets reload_in_place explicitly. A ported service should
-/// call rsl_machine_use_fast_defaults instead.
+/// These defaults change the contract of the callbacks, so a ported service should call
+/// rsl_machine_use_fast_defaults instead. The process still ends after a handover or the copy of a
+/// checkpoint, unless you set reload_in_place.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -181,14 +180,6 @@ pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigErro
     let settings = machine.settings.lock().clone();
     let setup = settings.iter().try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
     let setup = rsl_persistent_memory::apply(setup.environment().read_environment());
-    if setup.reloads_by_default() {
-        // With these defaults, `LoadState` may be called again on a state that is in use. If it assumes a
-        // fresh object, the members diverge silently. This warning is the only sign of that risk [CABI-55].
-        crate::log::warn_and_notify(
-            "with the defaults for new services, LoadState is called again on a used object and must replace its whole state. \
-             If it does, set reload_in_place to on; otherwise call UseRSLFastDefaults (rsl_machine_use_fast_defaults) instead",
-        );
-    }
     rsl_rdma::apply(setup.clone()).or_else(|error| {
         tracing::error!(%error, "RSL_RDMA is ignored: all packets go over TCP");
         setup.set("rdma", "")

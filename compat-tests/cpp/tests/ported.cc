@@ -54,36 +54,6 @@ static std::string Start(Service& service, size_t count) {
     return own;
 }
 
-static int WarningsOfReload(const std::function<void(Service&)>& prepare) {
-    Service service;
-    prepare(service);
-    Start(service, 1);
-    service.UnloadThisOne();
-    const int logged = Seen("logged 3 with the defaults for new services, LoadState");
-    CHECK(Seen("notified 3 with the defaults for new services, LoadState") == logged);
-    return logged;
-}
-
-// [CABI-54] [CABI-55]
-static void OnlyAnUnconfirmedReloadIsWarnedOf() {
-    CHECK(WarningsOfReload([](Service& service) { service.UseRSLFastDefaults(); }) == 0);
-    CHECK(WarningsOfReload([](Service& service) { service.UseRSLNewServiceDefaults(); }) == 1);
-    for (const char* value : {"on", "off"}) {
-        const auto byName = [value](Service& service) {
-            CHECK(service.SetRSLSetting("reload_in_place", value));
-            service.UseRSLNewServiceDefaults();
-        };
-        CHECK(WarningsOfReload(byName) == 0);
-    }
-    const auto byOption = [](Service& service) {
-        Extensions::Options options;
-        options.m_reloadInPlace = true;
-        service.SetOptions(options);
-        service.UseRSLNewServiceDefaults();
-    };
-    CHECK(WarningsOfReload(byOption) == 0);
-}
-
 // [CABI-52] [CABI-54] The entries also show which values were in force before the variables.
 static void VariablesThatOverrideAreLogged() {
     const char* const variables[][2] = {{"RSL_ELECTION_DELAY", "2 s"}, {"RSL_MAX_LOGS", "7"},      {"RSL_ZEROED_LOG", "off"},
@@ -170,7 +140,6 @@ int main(int argc, char** argv) {
     for (int i = 0; i < 3; i++) {
         nodes.Append(TestNode(std::to_string(i).c_str(), atoi(argv[i + 2])));
     }
-    OnlyAnUnconfirmedReloadIsWarnedOf();
     VariablesThatOverrideAreLogged();
     AnInvalidVariableFailsTheStart();
     AnExceptionAfterAFullDiskFailsOneSave();

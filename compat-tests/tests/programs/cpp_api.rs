@@ -264,7 +264,7 @@ fn a_new_service_writes_anywhere_and_keeps_its_state_on_disk() {
     succeeds(&program("new_service", &["new_service.cc"]), &words);
 }
 
-/// [CABI-52] [CABI-53] [CABI-54] [CABI-55] [CABI-57] The warnings of a start, an exception after a full disk,
+/// [CABI-52] [CABI-53] [CABI-54] [CABI-57] The warnings of a start, an exception after a full disk,
 /// and vouching.
 #[test]
 fn a_ported_service_is_warned_and_survives_a_full_disk() {

@@ -10,6 +10,7 @@
 //! | `outbound.rs` | connections to peers: connecting, writing, timeouts, reconnecting |
 //! | `connection.rs` | a packet connection, with or without TLS |
 //! | `connection_limits.rs` | the limits for connections of non-members, and the report about closed ones |
+//! | `local_users.rs` | refuses the other users of the machine |
 //! | `deliver.rs` | turns payloads into events |
 //! | `queue.rs` | outgoing packets |
 //! | `peer.rs`, `peers.rs` | health and outstanding packets of a peer |
@@ -40,6 +41,7 @@ mod inbound;
 pub mod lane;
 pub mod learn;
 mod listener;
+mod local_users;
 mod outbound;
 mod peer;
 mod peers;

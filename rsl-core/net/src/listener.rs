@@ -1,7 +1,7 @@
 //! A listening socket that pauses after it fails to accept a connection.
 
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::{SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
 use mio::Interest;
@@ -10,6 +10,7 @@ use mio::net::{TcpListener, TcpStream};
 use crate::address::of_socket;
 use crate::descriptors::NotInherited;
 use crate::limits;
+use crate::local_users::OwnUserOnly;
 use crate::poller::Poller;
 use crate::types::{Instant, LogLimit};
 
@@ -30,20 +31,28 @@ pub(crate) struct Listener {
     /// When to accept again. `None`: no connection is waiting.
     accept_at: Option<Instant>,
     errors: LogLimit,
+    own_user_only: Option<OwnUserOnly>,
 }
 
 impl Listener {
     /// Wraps `socket` in a `Listener` whose first call of `accept` is due at once.
-    pub(crate) fn new(socket: std::net::TcpListener) -> Listener {
+    pub(crate) fn new(socket: std::net::TcpListener, refuses_other_users: bool) -> io::Result<Listener> {
+        let own_user_only = if refuses_other_users { OwnUserOnly::new(socket.local_addr()?) } else { None };
         let socket = TcpListener::from_std(socket);
         let accept_at = Some(Instant::default());
-        Listener {
+        Ok(Listener {
             _not_inherited: NotInherited::new(&socket),
             socket,
             is_registered: false,
             accept_at,
             errors: LogLimit::default(),
-        }
+            own_user_only,
+        })
+    }
+
+    /// Fails if the listener would refuse the user who listens at `member`.
+    pub(crate) fn may_dial(&mut self, now: Instant, member: SocketAddr) -> io::Result<()> {
+        self.own_user_only.as_mut().map_or(Ok(()), |users| users.may_dial(now, member))
     }
 
     pub(crate) fn address(&self) -> io::Result<SocketAddrV4> {
@@ -61,7 +70,7 @@ impl Listener {
     }
 
     /// Accepts the next connection. Returns `None` if none is waiting, or while accepting is paused after a
-    /// failure.
+    /// failure. It does so after a refusal too, and is then due again at once.
     pub(crate) fn accept(
         &mut self,
         now: Instant,
@@ -74,7 +83,11 @@ impl Listener {
                 self.is_registered = true;
             }
             match self.socket.accept() {
-                Ok((socket, remote)) => return Ok(Some((socket, of_socket(remote)))),
+                Ok((socket, remote)) => {
+                    let users = self.own_user_only.as_mut();
+                    let is_admitted = users.is_none_or(|users| users.admits(now, &socket, remote));
+                    return Ok(is_admitted.then(|| (socket, of_socket(remote))));
+                }
                 Err(error) if error.kind() == WouldBlock => self.accept_at = None,
                 // These errors concern only the connection that was being accepted.
                 Err(error) if matches!(error.kind(), ConnectionAborted | ConnectionReset | Interrupted) => {}
@@ -106,7 +119,7 @@ mod tests {
         let mut poller = Poller::new(None).unwrap();
         let socket = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         socket.set_nonblocking(true).unwrap();
-        let mut listener = Listener::new(socket);
+        let mut listener = Listener::new(socket, false).unwrap();
         let (address, now) = (listener.address().unwrap(), Instant::default());
         let accepts = |listener: &mut Listener, poller: &Poller, client: &std::net::TcpStream| {
             let (_, remote) = listener.accept(now, poller).unwrap().expect("a connection waits");

@@ -479,7 +479,8 @@ impl PacketService {
         let local =
             socket::listed_source(&self.own_addresses, address).unwrap_or(*self.settings.address.ip());
         let connect = || socket::connect(local, address);
-        let connection = limits::open_reserved(connect).and_then(|socket| {
+        let is_allowed = self.listener.may_dial(now, crate::address::real(address));
+        let connection = is_allowed.and_then(|()| limits::open_reserved(connect)).and_then(|socket| {
             let socket = TcpStream::from_std(socket);
             let registry = self.poller.registry();
             Connection::new(

@@ -97,7 +97,7 @@ impl PacketService {
         let poller = Poller::new(place.as_ref())?;
         let socket = socket::listen(settings.address, Service::Packets, settings.bind_retry, stop)?;
         Ok(PacketService {
-            listener: Listener::new(socket),
+            listener: Listener::new(socket, settings.refuses_other_users)?,
             poller,
             stall_timeout: socket::STALL,
             own_addresses: Vec::new(),

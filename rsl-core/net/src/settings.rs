@@ -30,6 +30,8 @@ pub struct NetSettings {
     /// The memory limit for partly received packets, across all connections. Above the limit, the connection
     /// with the largest buffer is closed. Connections of non-members are closed first [HARD-1].
     pub receive_memory: u64,
+    /// Whether only the user of this process and root may be at the other end of a connection [DEC-31].
+    pub refuses_other_users: bool,
 }
 
 impl NetSettings {
@@ -46,6 +48,7 @@ impl NetSettings {
             bind_retry: BindRetry::PACKETS,
             max_inbound: 1024,
             receive_memory: 8 * packet_limit,
+            refuses_other_users: false,
         }
     }
 }

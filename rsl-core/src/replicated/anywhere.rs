@@ -46,6 +46,9 @@ impl<A: Replicable> Replicated<A> {
     /// even [`read_local`](Self::read_local) then sees its effect. The call always returns within `timeout`
     /// plus a quarter of a second.
     ///
+    /// Writes that begin before [`ready`](Self::ready) wait in one line, which moves only as they are polled.
+    /// So await that call first if you poll a window of writes once each, and later only the oldest.
+    ///
     /// # Errors
     /// After [`WriteError::NotTaken`] or [`WriteError::Busy`], the command is never applied.
     /// [`WriteError::Unknown`] means that the timeout expired while a leader had the command, or before this

@@ -159,8 +159,9 @@ pub(super) fn members_of(set: &MemberSet) -> Vec<Member> {
 /// turn, and [environment variables](Setup::environment) override them at the start.
 ///
 /// The defaults are those of [`ConfigBuilder::for_new_service`] and [`Setup::for_new_service`]. In addition,
-/// a new set [waits for all its founders](Setup::wait_for_all_founders), and a leader
-/// [keeps its state](Setup::step_down_in_place) when it steps down.
+/// a new set [waits for all its founders](Setup::wait_for_all_founders), a leader
+/// [keeps its state](Setup::step_down_in_place) when it steps down, and a member
+/// [loads a copied state](Setup::reload_in_place) without a restart.
 ///
 /// A service's own file can hold the settings, because they implement `Deserialize`, with the names and the
 /// checks of [`named`](Settings::named). A value may also be a number or a boolean, and a list may be a
@@ -233,6 +234,7 @@ impl Settings {
         let ConfigBuilder(config) = ConfigBuilder::for_new_service(directory);
         let mut setup =
             Setup::for_new_service(config, own.node).wait_for_all_founders(true).step_down_in_place(true);
+        setup = setup.reload_in_place(true);
         setup.client_address = Some(own.client).filter(|address| !address.is_empty()).map(Bytes::from);
         Settings { setup, store: None, binding_stops_host: false, has_own_runtime: false }
     }

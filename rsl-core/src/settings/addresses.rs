@@ -140,10 +140,15 @@ impl Setup {
     }
 
     /// Whether the address that the replica listens on, or any listed address, is beyond loopback.
-    #[cfg_attr(not(test), allow(dead_code, reason = "the founding of a set is about to use it"))]
     pub(crate) fn is_beyond_loopback(&self) -> bool {
         let listed = self.members.iter().flat_map(|members| &members.nodes);
         self.binds_beyond_loopback() || listed.chain([&self.node]).any(is_beyond_loopback)
+    }
+
+    /// Whether nothing but loopback protects a new service, whose ports are then only for its own user
+    /// [DEC-31].
+    pub(crate) fn refuses_other_users(&self) -> bool {
+        self.config.is_new_service && !self.config.trust_network && !self.tls.is_enabled()
     }
 
     /// Returns true if the replica listens on all addresses by default, rather than because of a setting, and

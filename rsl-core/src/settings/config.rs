@@ -65,13 +65,16 @@ pub enum ConfigError {
     /// The replica would run without TLS, although this unknown variable seems to ask for TLS or a secret.
     #[error("{0}. The replica does not start, because it would run without TLS or a secret")]
     UnknownTlsVariable(String),
+    /// The version of the set could rise, although this unknown variable seems to hold it back.
+    #[error("{0}. The replica does not start, because a rise of the set's version cannot be undone")]
+    UnknownHoldVariable(String),
     /// A new service would listen on this address beyond loopback, with nothing to keep strangers out.
     #[error(
         "anybody who reaches {0} could read and change the data of this member. Set one of three: secret_file \
          (RSL_SECRET_FILE), the path of a secret that all members share, as from `openssl rand -base64 32`; \
          tls_thumbprints or tls_subjects, for TLS with certificates; or trust_network = on \
-         (RSL_TRUST_NETWORK=on), if only trusted machines reach the address. A set on one machine needs none of \
-         them at 127.0.0.1 or localhost"
+         (RSL_TRUST_NETWORK=on, unless the program ignores the environment), if only trusted machines reach \
+         the address. A set on one machine needs none of them at 127.0.0.1 or localhost"
     )]
     OpenToStrangers(SocketAddr),
     /// The TLS settings are inconsistent, or no certificate matches them.

@@ -24,6 +24,8 @@ pub(crate) struct Environment {
     refusal: Option<ConfigError>,
     /// Why a variable makes the start fail, unless the replica has TLS.
     pub(super) refusal_without_tls: Option<ConfigError>,
+    /// Why a variable makes the start of a new service fail, unless it holds back the version of its set.
+    pub(super) refusal_without_hold: Option<ConfigError>,
     /// Whether it is a variable that lets RDMA bypass TLS.
     pub(super) trusts_rdma_network: bool,
 }
@@ -50,6 +52,8 @@ struct Unknown {
     similar_setting: Option<&'static Setting>,
     /// Whether the name seems to ask for TLS or a secret.
     is_about_tls: bool,
+    /// Whether the name seems to hold back the version of the set.
+    is_about_hold: bool,
 }
 
 impl Unknown {
@@ -70,8 +74,11 @@ impl Unknown {
             return None;
         }
 
-        let similar_setting =
-            Setting::find(unprefixed).or_else(|| Setting::find(unprefixed.strip_suffix("_DIR")?));
+        let is_about_hold = ["MAX_SET", "MAXSET"].iter().any(|start| unprefixed.starts_with(start))
+            || (unprefixed.contains("VERS") && (unprefixed.contains("MAX") || unprefixed.contains("SET")));
+        let similar_setting = Setting::find(unprefixed)
+            .or_else(|| Setting::find(unprefixed.strip_suffix("_DIR")?))
+            .or_else(|| is_about_hold.then(|| &ALL[Row::max_set_version as usize]));
         let is_about_tls = unprefixed == "TLS"
             || unprefixed.starts_with("TLS_")
             || unprefixed.starts_with("SECRET")
@@ -80,7 +87,7 @@ impl Unknown {
         if name.starts_with("RSL_TEST_") || is_directory {
             return None;
         }
-        Some(Unknown { name: written.into_owned(), similar_setting, is_about_tls })
+        Some(Unknown { name: written.into_owned(), similar_setting, is_about_tls, is_about_hold })
     }
 }
 
@@ -100,7 +107,8 @@ impl Setup {
     /// that changes a setting is logged, with a warning if it overrides a value that the program has chosen.
     ///
     /// An invalid value makes the start fail. An unknown name is only a warning, because Kubernetes sets such
-    /// names. But if it seems to ask for TLS or a secret, a replica without either does not start.
+    /// names. But if it seems to ask for TLS or a secret, a replica without either does not start. Nor does a
+    /// new service without `max_set_version`, if the name resembles that one.
     ///
     /// The variables for TLS are ignored with a warning if the program turns TLS on itself, by a call or by a
     /// setting, or has set the same setting. The same holds for the secret.
@@ -146,6 +154,10 @@ impl Setup {
             if unknown.is_about_tls && !is_blank(&value) {
                 self.environment.refusal_without_tls =
                     Some(ConfigError::UnknownTlsVariable(unknown.to_string()));
+            }
+            if unknown.is_about_hold && !is_blank(&value) {
+                self.environment.refusal_without_hold =
+                    Some(ConfigError::UnknownHoldVariable(unknown.to_string()));
             }
         }
         self

@@ -12,6 +12,7 @@ impl Setup {
         setup.keep_rdma_from_bypassing_tls();
         let mut setup = setup.with_named_tls()?;
         setup.refuse_plain_text()?;
+        setup.refuse_misspelt_hold()?;
 
         let container = if setup.config.is_new_service { limits::container_memory() } else { None };
         if let Some(memory) = limits::memory().into_iter().chain(container).min() {
@@ -46,6 +47,12 @@ impl Setup {
             return Err(ConfigError::OpenToStrangers(real(packet_address)));
         }
         Ok(())
+    }
+
+    /// The version of the set would rise within seconds, and nothing takes that back [DEC-30].
+    fn refuse_misspelt_hold(&mut self) -> Result<(), ConfigError> {
+        let may_rise = self.config.is_new_service && self.config.max_set_version.is_none();
+        self.environment.refusal_without_hold.take().filter(|_| may_rise).map_or(Ok(()), Err)
     }
 }
 

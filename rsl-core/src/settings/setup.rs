@@ -9,7 +9,6 @@ use std::sync::Arc;
 use super::addresses::is_beyond_loopback;
 use super::environment::Environment;
 use super::new_service::FAST_DEFAULTS;
-use super::table::Row;
 use super::value::is_blank;
 use super::{ALL, Config, ConfigError, Setting, WallClock};
 use crate::net::lane::Lanes;
@@ -162,13 +161,6 @@ impl Setup {
             FAST_DEFAULTS.iter().any(|row| ALL[*row as usize].name == setting.name)
         });
         self
-    }
-
-    /// For the C ABI: whether `reload_in_place` is on only because it is a default of new services.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn reloads_by_default(&self) -> bool {
-        self.config.has_new_default(Row::reload_in_place as usize)
     }
 
     /// Sets any setting by its name, such as `set("election_delay", "3 s")`. Letter case, `-` and `_` in the

@@ -116,8 +116,8 @@ settings! {
         /// A member listens here instead of at its listed address, as behind NAT. `::` means all IPv4 and
         /// IPv6 addresses. With a port, such as `10.0.0.1:5000`, the second port shifts by the same amount.
         listen: Option<Listen> = "", under First;
-        /// Lets a new service listen beyond loopback without a secret or TLS. **Anybody who reaches its ports
-        /// can then read and change its data**.
+        /// Without a secret or TLS, lets a new service listen beyond loopback, and admit other users of its
+        /// machine. **Anybody who reaches its ports can then read and change its data**.
         trust_network: bool = "off", by bool, under Tls;
         /// Turns TLS on, and accepts certificates with these thumbprints, separated by commas. A member
         /// presents the first one whose private key it has.
@@ -215,8 +215,8 @@ settings! {
         /// After the copy of a checkpoint or a handover, the replica restarts inside its process instead of
         /// shutting down. It aborts its pending requests, and a former primary calls `notify_status(false)`.
         /// It then calls `load_state` on the existing object, **which must discard all of its old state**,
-        /// even without a checkpoint [DEC-3] [DEC-13] [HARD-380] [HARD-321].
-        reload_in_place: bool = "off", new "on", by bool, under Ported;
+        /// even without a checkpoint. `Replicated` turns it on [DEC-3] [DEC-13] [HARD-380] [HARD-321].
+        reload_in_place: bool = "off", by bool, under Ported;
         /// After a handover, the old primary keeps its state, and continues as a secondary. `Replicated`
         /// turns it on [HARD-321].
         step_down_in_place: bool = "off", by bool, under Ported;

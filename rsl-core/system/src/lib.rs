@@ -1,5 +1,5 @@
-//! Operating system support for the Replicated State Library: [`threads`], the [`limits`] of the process, and
-//! waits for [`sockets`]. Services depend on `rsl-core`, not on this crate.
+//! Operating system support for the Replicated State Library: [`threads`], the [`limits`] of the process,
+//! waits for [`sockets`], and their [`owners`]. Services depend on `rsl-core`, not on this crate.
 
 #![forbid(unsafe_code)]
 // The print macros panic if the output is closed or the disk is full [HARD-581].
@@ -7,6 +7,7 @@
 
 pub mod descriptors;
 pub mod limits;
+pub mod owners;
 pub mod sockets;
 pub mod threads;
 

@@ -41,7 +41,9 @@ impl SettingArgs {
         for_tests: bool,
         is_new_service: bool,
     ) -> Result<Setup, ConfigError> {
-        let mut setup = if is_new_service { setup.with_new_service_defaults() } else { setup };
+        // The counter's load replaces its whole state, as that of a `Replicated` does.
+        let mut setup =
+            if is_new_service { setup.with_new_service_defaults().reload_in_place(true) } else { setup };
         let has_new_default = |name| {
             is_new_service
                 && ALL.iter().any(|setting| setting.name == name && setting.for_new_services.is_some())

@@ -145,11 +145,12 @@ impl Acceptor {
     ) -> io::Result<Acceptor> {
         let poller = Poller::new(host.map(|(place, _)| place))?;
         let socket = socket::listen(settings.address, Service::Learn, settings.bind_retry, stop)?;
+        let listener = Listener::new(socket, settings.refuses_other_users)?;
         Ok(Acceptor {
             settings,
             source,
             shared: Arc::new(Shared::new(poller.waker())),
-            listener: Listener::new(socket),
+            listener,
             poller,
             workers: host.map(|(_, workers)| Arc::clone(workers)),
             ready: Vec::new(),

@@ -428,7 +428,10 @@ pub fn status_with(
 ) -> Result<(StatusResponse, Option<Announcement>), LearnError> {
     let mut stream = open_with(server, query, timeouts, &LearnCanceller::default(), tls)?;
     let failed = |error: io::Error| match error.kind() {
-        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => LearnError::NoAnswer(server),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
+            let refusal = crate::local_users::likely_refusal(crate::address::real(server));
+            refusal.map_or(LearnError::NoAnswer(server), |error| LearnError::Io { server, error })
+        }
         _ => LearnError::Io { server, error },
     };
     let mut prefix = [0; PREFIX_SIZE];

@@ -47,6 +47,8 @@ pub struct LearnSettings {
     pub grace: Duration,
     /// The minimum transfer rate, in bytes per second. Every link between replicas is assumed to be faster.
     pub min_rate: u64,
+    /// Whether only the user of this process and root may connect [DEC-31].
+    pub refuses_other_users: bool,
 }
 
 impl LearnSettings {
@@ -62,6 +64,7 @@ impl LearnSettings {
             max_connections: 32,
             grace: Duration::from_secs(60),
             min_rate: 16 * 1024,
+            refuses_other_users: false,
         }
     }
 }

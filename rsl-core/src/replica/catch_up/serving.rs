@@ -65,6 +65,7 @@ impl Servers {
             bind_retry: BindRetry::LEARN,
             receive_timeout: setup.config.receive_timeout(),
             send_timeout: setup.config.send_timeout(),
+            refuses_other_users: setup.refuses_other_users(),
             ..LearnSettings::new(learn_address)
         };
         let shared = &replica.current_run();

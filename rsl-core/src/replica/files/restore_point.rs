@@ -74,8 +74,8 @@ fn doubt_about_time(disk: &Arc<dyn Disk>, backup: &Path, logs: &Path, time: Syst
         let cut = first_unstamped.unwrap_or(first).max(CommandPosition::after(decree));
         let or_before = if is_written_by(backup, time) { "" } else { ", or else needs an earlier backup" };
         let text = format!(
-            "{why}, so the time lies between --until {cut} and --until {last}{or_before}. `rsl inspect DIR \
-             --commands` lists the commands there"
+            "{why}, so the time lies between --until {cut} and --until {last}{or_before}. The first may drop \
+             earlier requests, and the second may keep later ones. `rsl inspect DIR --commands` lists the commands there"
         );
         Doubt { text, cut }
     };

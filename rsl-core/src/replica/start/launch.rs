@@ -322,6 +322,7 @@ fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartErr
         send_timeout: config.send_timeout(),
         max_outstanding: config.max_outstanding_per_replica(),
         receive_memory: 8 * config.packet_limit(),
+        refuses_other_users: setup.refuses_other_users(),
         ..NetSettings::new(packet_address)
     };
     let mut net = PacketService::start_at(settings, place.clone(), &AtomicBool::new(false))

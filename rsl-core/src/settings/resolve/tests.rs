@@ -120,6 +120,37 @@ fn an_unknown_variable_fails_only_a_start_that_it_would_leave_without_tls() {
     }
 }
 
+/// [DEC-30]
+#[test]
+fn a_misspelt_hold_fails_only_a_start_that_could_raise_the_version() {
+    let new = || new_service("127.0.0.1:4000");
+    for name in ["RSL_MAX_SETVERSION", "RSL_MAX_SET_VERISON", "RSL_MAX_VERSION", "rsl_set_version"] {
+        let refusal = resolve(new(), &[(name, "1")]).unwrap_err();
+        assert!(refusal.contains(name) && refusal.contains("write RSL_MAX_SET_VERSION"), "{refusal}");
+        resolve(new(), &[(name, "")]).unwrap();
+        resolve(new(), &[(name, "1"), ("RSL_MAX_SET_VERSION", "1")]).unwrap();
+        resolve(ported("127.0.0.1:4000"), &[(name, "1")]).unwrap();
+    }
+    for name in ["RSL_VERSION", "RSL_SERVICE_VERSION", "RSL_SET_SERVER_PORT", "RSL_MAX_OVERDRAFT"] {
+        resolve(new(), &[(name, "1")]).unwrap();
+    }
+}
+
+/// [DEC-31]
+#[test]
+fn only_a_new_service_without_other_protection_refuses_other_users() {
+    let refuses = |setup| resolve(setup, &[]).unwrap().refuses_other_users();
+    assert!(refuses(new_service("127.0.0.1:4000")));
+    assert!(!refuses(new_service("127.0.0.1:4000").trust_network(true)));
+    assert!(!refuses(ported("127.0.0.1:4000").with_fast_defaults()));
+}
+
+/// [CABI-55]
+#[test]
+fn no_default_loads_into_a_used_state() {
+    assert!(!new_service("127.0.0.1:4000").config.reload_in_place);
+}
+
 /// [DEC-30] [DEC-31]
 #[cfg(feature = "tls")]
 #[test]
