@@ -29,12 +29,14 @@ static partial class OmissionTests
     [Test]
     static async Task APrivateFieldThatNoPropertyCanCarryFailsTheStart()
     {
-        await Refuses<Hidden>("Hidden.cents ", "Hidden.items ", "Hidden.tip ");
+        await Refuses<Hidden>("Hidden.cents ", "Hidden.tip ");
+        await Refuses<Made<long>>(".value ");
+        await Refuses<Box<Captured>>("Captured.<cents>P ");
         string why = (await Fails(Failure.Failed, () => TestSet.StartAsync(1, () => new Function<Hidden, long>(one => one.Sum())))).Message;
         Contains("JsonIgnoreCondition.WhenWriting)]. Any other cure adds a field", why);
 
-        await using var set = await TestSet.StartAsync(1, () => new Function<Recomputed, long>(one => one.Sum()));
-        Equal(9, await set.WriteAsync(new Recomputed(3)));
+        await using var set = await TestSet.StartAsync(1, () => new Function<(Recomputed, Guarded), long>(both => both.Item1.Sum() + both.Item2.Sum()));
+        Equal(9 + 5, await set.WriteAsync((new Recomputed(3), new Guarded(4))));
     }
 
     [Test]
@@ -134,7 +136,6 @@ static partial class OmissionTests
 
     sealed class Hidden()
     {
-        private readonly List<long> items = [];
         private readonly long tip;
         private long cents;
 
@@ -142,7 +143,9 @@ static partial class OmissionTests
 
         public string? Memo { get; set; }
 
-        internal void Add(long more) => items.Add(cents += more);
+        public string Kind => $"pay {Memo}";
+
+        internal void Add(long more) => cents += more;
 
         internal long Sum() => cents + tip;
     }
@@ -151,10 +154,58 @@ static partial class OmissionTests
     {
         private readonly long twice = 2 * Cents;
 
-        [JsonIgnore]
         private long? sum;
 
         internal long Sum() => sum ??= Cents + twice;
+    }
+
+    sealed class Made<T>
+    {
+        private T? value;
+
+        internal static Made<T> Of(T value) => new() { value = value };
+
+        internal T? Get() => value;
+    }
+
+    sealed class Captured(long cents)
+    {
+        public Captured() : this(0)
+        {
+        }
+
+        internal long Get() => cents;
+    }
+
+    abstract class Entity(long weight)
+    {
+        protected long Weight() => weight;
+    }
+
+    sealed class Guarded : Entity
+    {
+        private readonly Lock gate = new();
+
+        [NonSerialized]
+        private string? trace;
+
+        public Guarded() : base(1)
+        {
+        }
+
+        public Guarded(long cents) : base(1) => Cents = cents;
+
+        public long Cents { get; set; }
+
+        internal string? Trace(string more) => trace += more;
+
+        internal long Sum()
+        {
+            lock (gate)
+            {
+                return Cents + Weight();
+            }
+        }
     }
 
     interface IAmount

@@ -20,6 +20,8 @@ internal static class Omissions
         "[JsonIgnore] changes no bytes. If the state saves the same type, write [JsonIgnore(Condition = JsonIgnoreCondition.WhenWriting)]. "
         + "Any other cure adds a field, so a set that already runs needs an upgrade of the service (see docs/SERVICES.md#upgrade-your-service).";
 
+    private const string BackingSuffix = ">k__BackingField";
+
     /// <summary>Returns a sentence with the cure for each such value. A codec without a contract is not judged.</summary>
     internal static List<string> Of(JsonTypeInfo? whole)
     {
@@ -59,7 +61,7 @@ internal static class Omissions
             JsonTypeInfoKind.Enumerable or JsonTypeInfoKind.Dictionary => !contract.Type.IsArray && typeof(IEnumerable).IsAssignableFrom(platform),
             JsonTypeInfoKind.None or _ => false,
         };
-        return from member in isJudged ? own.SelectMany(type => ValuesOf(contract, type)).Concat(PrivateValuesOf(own)) : []
+        return from member in isJudged ? own.SelectMany(type => ValuesOf(contract, type)) : []
                where !IsMarked(member) && !contract.Properties.Any(property => Covers(contract, property, member))
                select $"{TypeCheck.NameOf(member.DeclaringType!)}.{member.Name} is not in the JSON, so its value would be lost. {CureOf(contract, member)}";
     }
@@ -77,30 +79,18 @@ internal static class Omissions
         };
     }
 
-    /// <summary>The properties that evidently hold a value, and the fields that are not private.</summary>
+    /// <summary>The properties that evidently hold a value, the fields that are not private, and the private ones that are lost.</summary>
     private static IEnumerable<MemberInfo> ValuesOf(JsonTypeInfo contract, Type type) =>
     [
         .. type.GetProperties(Shape.Declared).Where(property => IsAutomatic(property) || SetsLostField(contract, property)
             || contract.Properties.Any(one => one.AssociatedParameter is not null && Is(one, property))),
         .. type.GetFields(Shape.Declared).Where(field => !field.IsPrivate),
+        .. RunsCode(contract) ? [] : PrivateFields.LostBy(contract, type).Where(field => !field.Name.EndsWith(BackingSuffix, StringComparison.Ordinal)),
     ];
 
-    /// <summary>The private fields of a type and its bases, unless a property with a body may carry them, or keep a cache in them.</summary>
-    private static IEnumerable<FieldInfo> PrivateValuesOf(List<Type> types)
-    {
-        bool hasBodies = types.SelectMany(type => type.GetProperties(Shape.Declared))
-            .SelectMany(property => property.GetAccessors(nonPublic: true)).Any(accessor => !accessor.IsAbstract && !IsGenerated(accessor));
-        return hasBodies ? [] : types.SelectMany(type => type.GetFields(Shape.Declared))
-            .Where(field => field.IsPrivate && !IsGenerated(field) && !field.Name.StartsWith('<') && !IsMadeAgain(field));
-    }
-
-    /// <summary>Whether only the constructor that the JSON calls can give the field its value.</summary>
-    private static bool IsMadeAgain(FieldInfo field) =>
-        field.IsInitOnly && (field.FieldType == typeof(string) || !typeof(IEnumerable).IsAssignableFrom(field.FieldType))
-        && field.DeclaringType!.GetConstructors(Shape.Declared).Where(one => !IsGenerated(one)).ToList() is var constructors
-        && (field.DeclaringType.IsValueType ? constructors.All(one => one.IsDefined(typeof(JsonConstructorAttribute))) : constructors.Count == 1);
-
-    private static bool IsGenerated(MemberInfo member) => member.IsDefined(typeof(CompilerGeneratedAttribute));
+    /// <summary>Whether the JSON sets a property with a body, which may reach any private field.</summary>
+    private static bool RunsCode(JsonTypeInfo contract) =>
+        contract.Properties.Any(one => one.AttributeProvider is PropertyInfo property && Contracts.IsRead(contract, one) && !IsAutomatic(property));
 
     /// <summary>Whether others can set the property, and the JSON cannot restore the private field that has its name.</summary>
     private static bool SetsLostField(JsonTypeInfo contract, PropertyInfo property) =>
@@ -110,10 +100,10 @@ internal static class Omissions
 
     /// <summary>A property that has only a getter of its own keeps a computed value in its field.</summary>
     private static bool IsAutomatic(PropertyInfo property) =>
-        BackingField(property) is not null && (property.CanWrite || IsGenerated(property.GetMethod!));
+        BackingField(property) is not null && (property.CanWrite || property.GetMethod!.IsDefined(typeof(CompilerGeneratedAttribute)));
 
     private static FieldInfo? BackingField(PropertyInfo property) =>
-        property.DeclaringType!.GetField($"<{property.Name}>k__BackingField", Shape.Declared);
+        property.DeclaringType!.GetField($"<{property.Name}{BackingSuffix}", Shape.Declared);
 
     /// <summary>A RecordState refuses a plain [JsonIgnore] in its data, but saves a value that has the condition WhenWriting.</summary>
     private static bool IsMarked(MemberInfo? member) =>
