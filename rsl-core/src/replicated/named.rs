@@ -246,6 +246,9 @@ mod tests {
     #[test]
     fn the_later_call_wins_whichever_kind_it_is() {
         let by_name = || settings(&[("max_logs", "3")]).unwrap();
+        let reloads = |settings: Settings| settings.into_setup().unwrap().config.reload_in_place;
+        assert!(reloads(by_name().setup(|old| Setup::for_new_service(old.config, old.node))));
+        assert!(reloads(by_name()) && !reloads(by_name().setup(|setup| setup.reload_in_place(false))));
         let max_logs = |settings: Settings| settings.into_setup().unwrap().config.max_logs();
         assert_eq!(max_logs(by_name().config(|config| config.max_checkpoints(1))), 3);
         let by_method = by_name().config(|config| config.max_logs(4));

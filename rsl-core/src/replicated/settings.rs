@@ -234,7 +234,6 @@ impl Settings {
         let ConfigBuilder(config) = ConfigBuilder::for_new_service(directory);
         let mut setup =
             Setup::for_new_service(config, own.node).wait_for_all_founders(true).step_down_in_place(true);
-        setup = setup.reload_in_place(true);
         setup.client_address = Some(own.client).filter(|address| !address.is_empty()).map(Bytes::from);
         Settings { setup, store: None, binding_stops_host: false, has_own_runtime: false }
     }
@@ -308,6 +307,7 @@ impl Settings {
         setup.config = ConfigBuilder(setup.config).build()?;
         // A call of `setup` may have returned a fresh `Setup`, or have read the environment early.
         setup.config.is_new_service = true;
+        setup.config.reload_unless_chosen();
         let mut setup = setup.environment().with_environment()?;
         if self.binding_stops_host {
             setup.config.stop_host = false;

@@ -74,8 +74,9 @@ impl Unknown {
             return None;
         }
 
-        let is_about_hold = ["MAX_SET", "MAXSET"].iter().any(|start| unprefixed.starts_with(start))
-            || (unprefixed.contains("VERS") && (unprefixed.contains("MAX") || unprefixed.contains("SET")));
+        let has_word = |is_it: fn(&str) -> bool| unprefixed.split('_').any(is_it);
+        let is_about_hold = unprefixed.replace('_', "").starts_with("MAXSETV")
+            || (has_word(|word| word.starts_with("VERS")) && has_word(|word| word == "MAX" || word == "SET"));
         let similar_setting = Setting::find(unprefixed)
             .or_else(|| Setting::find(unprefixed.strip_suffix("_DIR")?))
             .or_else(|| is_about_hold.then(|| &ALL[Row::max_set_version as usize]));

@@ -92,6 +92,12 @@ impl Config {
         self.new_defaults.chosen & (1 << row as usize) != 0
     }
 
+    /// For a `Replicated`, which always loads into a new object.
+    #[cfg(feature = "replicated")]
+    pub(crate) const fn reload_unless_chosen(&mut self) {
+        self.reload_in_place |= !self.is_chosen(Row::reload_in_place);
+    }
+
     /// Keeps `fast_failover` off by default if the program has set its own election delay. Such a program may
     /// base leases on that delay, and fast fail-over can elect a primary before the delay has passed.
     const fn respect_chosen_election_delay(&mut self) {

@@ -99,9 +99,9 @@ impl Setup {
         }
     }
 
-    /// The options for a new service, whose members all use this library: the replica restarts in place when
-    /// it has copied a checkpoint, never asks the application whether to accept a message, writes its log
-    /// over preallocated zeroes, and repairs a damaged log. The replica uses
+    /// The options for a new service, whose members all use this library: the replica never asks the
+    /// application whether to accept a message, writes its log over preallocated zeroes, and repairs a
+    /// damaged log. It [restarts in place](Self::reload_in_place) only if you ask for that. The replica uses
     /// [`fast_failover`](Self::fast_failover) as long as the election delay is the default of
     /// [`ConfigBuilder::for_new_service`](super::ConfigBuilder::for_new_service).
     ///

@@ -131,7 +131,9 @@ fn a_misspelt_hold_fails_only_a_start_that_could_raise_the_version() {
         resolve(new(), &[(name, "1"), ("RSL_MAX_SET_VERSION", "1")]).unwrap();
         resolve(ported("127.0.0.1:4000"), &[(name, "1")]).unwrap();
     }
-    for name in ["RSL_VERSION", "RSL_SERVICE_VERSION", "RSL_SET_SERVER_PORT", "RSL_MAX_OVERDRAFT"] {
+    for name in
+        ["RSL_VERSION", "RSL_SERVICE_VERSION", "RSL_MAX_SERVERS", "RSL_DATASET_VERSION", "RSL_MAX_SETS"]
+    {
         resolve(new(), &[(name, "1")]).unwrap();
     }
 }
