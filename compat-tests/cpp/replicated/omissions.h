@@ -171,7 +171,7 @@ inline void omissions() {
 
     CHECK(reach_pay<Pay, std::vector<Pay>, std::map<int, std::list<Pay>>, std::optional<Pay>, std::unique_ptr<Pay>, std::variant<int, Pay>,
                     std::tuple<int, Pay>, std::array<Pay, 2>, Own>());
-    CHECK(has(of_type<Twice>(), "field 2 of 2 (int). Append") && has(of_type<InPadding>(), "field 2 of 3 (bool). Append"));
+    CHECK(has(of_type<Twice>(), "field 2 of 2 (int). If such") && has(of_type<InPadding>(), "field 2 of 3 (bool). If such"));
     CHECK(has(of_type<AfterArray>(), "field 2 of 2") && has(of_type<OfArray>(), "field 1 of 2") && has(of_type<OfBits>(), "field 2 of 2"));
     CHECK(has(of_type<OfStruct>(), "field 2 of 2") && has(of_type<BesideLock>(), "field 3 of 3") && has(of_type<Recursive>(), "field 2 of 2"));
     CHECK(has(of_type<HalfMarked>(), "field 2 of 2") && has(of_type<Longest>(), "field 32 of 32"));
