@@ -45,9 +45,9 @@ const INCREMENTAL: &str = "CARGO_INCREMENTAL";
 /// Which steps to run.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Run what CI runs after the tests: the simulator's unit tests, the other seeds, and the checks of other
-    /// features, the headers for Windows, the alerts, the installation, the examples, the manual and the
-    /// containers.
+    /// Run what CI runs after the tests: the simulator's tests, the model checks, the other seeds, and the
+    /// checks of other features, the headers for Windows, the alerts, the installation, the examples, the
+    /// manual and the containers.
     #[arg(long)]
     rest: bool,
     /// Run only the steps with this in their name, those of `--rest` too; may be repeated.
@@ -87,9 +87,7 @@ pub(crate) fn run(Args { rest, only }: Args) -> Result<bool> {
 fn run_tests(steps: &mut Steps) {
     // These steps only compute, and build outside of `target/debug`. So they can use the time in which the
     // others wait.
-    let programs = steps::when_idle(&simulator_test_programs());
-    let mut computing = vec![("model checks, tests of the simulator".to_owned(), programs)];
-    computing.extend(simulations(|count| 0..count / SHARE_OF_SEEDS));
+    let computing: Vec<_> = simulations(|count| 0..count / SHARE_OF_SEEDS).collect();
     steps.beside(computing, |steps| {
         check_sources(steps);
         let mut programs = Vec::new();
@@ -111,7 +109,11 @@ fn run_tests(steps: &mut Steps) {
 fn run_rest(steps: &mut Steps) {
     steps.run("library for the manual", || native::build_workspace().map(|()| Outcome::check(true)));
     let unit_tests = steps::when_idle(&simulator_unit_tests());
-    let mut computing = vec![("unit tests of the simulator".to_owned(), unit_tests)];
+    let programs = steps::when_idle(&simulator_test_programs());
+    let mut computing = vec![
+        ("unit tests of the simulator".to_owned(), unit_tests),
+        ("model checks, tests of the simulator".to_owned(), programs),
+    ];
     computing.extend(simulations(|count| count / SHARE_OF_SEEDS..count));
     steps.beside(computing, |steps| {
         steps.run("headers for Windows", windows_headers::check_usual);
