@@ -1,23 +1,20 @@
 #!/usr/bin/env bash
-# Runs a command with a Rust toolchain that knows a target for which rustup here has no std. Debian 12, root.
+# Runs a command with the standard library, the linker and the emulator of another target. Debian 12, root.
 # usage: cross.sh TARGET COMMAND..., for example cross.sh x86_64-pc-windows-gnu cargo check --target x86_64-pc-windows-gnu
 # env: RSL_CROSS_DIR, a folder that survives between runs (default ~/.cache/rsl-cross)
 #
-# Debian's rustc-web is newer than the Rust we build with and comes with the sources of std. It is unpacked into the
-# folder, never installed, so that it gets in nobody's way; std is built once per target. Programs of the target run
-# under Wine or qemu-user, also those that cargo starts.
+# Programs of the target run under Wine or qemu-user, also those that cargo starts.
 set -euo pipefail
 target=$1
 shift
 here=$(cd "$(dirname "$0")" && pwd)
 cache=${RSL_CROSS_DIR:-$HOME/.cache/rsl-cross}
-rust=$cache/rust/usr
 mkdir -p "$cache"
 # Two commands that start at once prepare the folder one after the other.
 exec 9>"$cache/lock"
 flock 9
 
-need="libllvm22 libgit2-1.5 libssh2-1 libsqlite3-0 libcurl4 gcc libc6-dev"
+need="gcc libc6-dev"
 case $target in
     x86_64-pc-windows-gnu)
         # llvm-19 makes the import libraries of Microsoft's linker, and lld-19 stands in for that linker in the tests.
@@ -46,6 +43,10 @@ case $target in
         export RSL_TEST_RUNNER="env -u LD_LIBRARY_PATH qemu-aarch64 -L /usr/aarch64-linux-gnu"
         export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER=$RSL_TEST_RUNNER
         ;;
+    aarch64-apple-darwin)
+        # Only for `cargo check`. The C sources of ring need Apple's headers, and a check uses nothing that they would give.
+        export CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true
+        ;;
     *)
         echo "cross.sh: $target is not known" >&2
         exit 2
@@ -56,36 +57,7 @@ if ! dpkg -s $need >/dev/null 2>&1; then
     apt-get -qq update
     DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=500 install -y --no-install-recommends $need >/dev/null
 fi
-if [ ! -x "$rust/bin/rustc" ]; then
-    echo "unpacking rustc-web" >&2
-    mkdir -p "$cache/debs"
-    (
-        cd "$cache/debs"
-        std=$(apt-cache depends libstd-rust-web-dev | sed -n 's/.*Depends: \(libstd-rust-web-[0-9.]*\)$/\1/p' | head -1)
-        apt-get -q download rustc-web cargo-web rust-web-src libstd-rust-web-dev "$std" >/dev/null
-        for package in *.deb; do dpkg -x "$package" "$cache/rust"; done
-    )
-    rm -rf "$cache/debs"
-fi
-unpacked() {
-    env -u RUSTUP_TOOLCHAIN -u CARGO -u RUSTC PATH="$rust/bin:/usr/sbin:/usr/bin:/sbin:/bin" \
-        LD_LIBRARY_PATH="$rust/lib/x86_64-linux-gnu" "$@"
-}
-if [ ! -e "$rust/lib/rustlib/$target/lib/complete-with-bitcode" ]; then
-    echo "building std for $target" >&2
-    # Not as a dynamic library, which would have to be linked.
-    sed -i 's/^crate-type = \["dylib", "rlib"\]$/crate-type = ["rlib"]/' "$rust"/src/rustc-*/library/std/Cargo.toml
-    # Release builds optimise at link time, which needs the bitcode of std.
-    unpacked env RUSTC_BOOTSTRAP=1 __CARGO_DEFAULT_LIB_METADATA=stablestd \
-        RUSTFLAGS="-Zforce-unstable-if-unmarked -Cembed-bitcode=yes" \
-        cargo build --quiet --manifest-path "$rust"/src/rustc-*/library/sysroot/Cargo.toml --target "$target" \
-        --release --features "panic-unwind backtrace" --target-dir "$cache/std"
-    rm -rf "$rust/lib/rustlib/$target/lib"
-    mkdir -p "$rust/lib/rustlib/$target/lib"
-    cp "$cache/std/$target"/release/deps/lib*.rlib "$rust/lib/rustlib/$target/lib/"
-    rm -rf "$cache/std"
-    touch "$rust/lib/rustlib/$target/lib/complete-with-bitcode"
-fi
+[ -d "$(rustc --print target-libdir --target "$target")" ] || rustup target add "$target"
 if [ "$target" = x86_64-pc-windows-gnu ] && [ ! -e "$WINEPREFIX/complete" ]; then
     echo "making a Wine prefix" >&2
     wineboot -i >/dev/null 2>&1
@@ -96,4 +68,4 @@ if [ "$target" = x86_64-pc-windows-gnu ] && [ ! -e "$WINEPREFIX/complete" ]; the
 fi
 flock -u 9
 exec 9>&-
-unpacked "$@"
+exec "$@"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a Windows program under Wine, without the library path of the cross toolchain and without Wine's hints about
+# Runs a Windows program under Wine, without the library path of cargo and without Wine's hints about
 # 32-bit packages. usage: wine.sh PROGRAM.EXE ARGUMENTS...
 set -euo pipefail
 unset LD_LIBRARY_PATH

@@ -25,7 +25,7 @@ pub fn cross(triple: &str) -> Command {
     command
 }
 
-/// Where cargo builds for other systems: apart from its own builds, which another version of Rust made.
+/// Where cargo builds for other systems: apart from its own builds, so that neither waits for the other.
 #[must_use]
 pub fn cross_target() -> PathBuf {
     target().join("cross")

@@ -150,7 +150,7 @@ enum Command {
     },
     /// Build for Linux on aarch64 and run the unit tests in an emulator.
     Arm,
-    /// Run `cargo check` of the crates for macOS, with the target of rustup or else the Rust of conda-forge.
+    /// Run `cargo check` of the crates for macOS.
     Macos,
     /// Run replicas in virtual machines with persistent memory and RDMA: power failures under load, a network
     /// without RDMA.

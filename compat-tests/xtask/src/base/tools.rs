@@ -2,8 +2,6 @@
 
 use std::process::Command;
 
-use anyhow::Result;
-use compat_support::native;
 use compat_support::windows::cross;
 
 use crate::base::sources::root;
@@ -17,14 +15,11 @@ pub(crate) fn tool(name: &str) -> Command {
     command
 }
 
-/// A command of cargo with zig as the linker, for a target that Rust as it is installed here cannot build
-/// for.
-pub(crate) fn cross_zigbuild(triple: &str, command_name: &str) -> Result<Command> {
-    // The toolchain's environment is too small for an installation.
-    native::run(&mut Command::new(root().join(SCRIPT)))?;
+/// A command of cargo with zig as the linker, for another processor.
+pub(crate) fn cross_zigbuild(triple: &str, command_name: &str) -> Command {
     let mut command = cross(triple);
     // cargo-zigbuild keeps a linker that is named already, and that one knows the glibc of this machine only.
     let linker = format!("CARGO_TARGET_{}_LINKER", triple.to_ascii_uppercase().replace('-', "_"));
     command.args(["env", "-u", &linker]).arg(root().join(SCRIPT)).args(["cargo-zigbuild", command_name]);
-    Ok(command)
+    command
 }

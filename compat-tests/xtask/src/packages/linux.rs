@@ -48,7 +48,7 @@ impl Processor {
     }
 }
 
-/// Where the builds for a processor go. Those for ARM are made with the cross toolchain's Rust.
+/// Where the builds for a processor go.
 fn target(processor: Processor) -> PathBuf {
     match processor {
         Processor::X86 => native::target().join("package"),
@@ -64,7 +64,7 @@ pub(crate) fn directory(processor: Processor) -> PathBuf {
 /// Builds the libraries and `rsl`; gives the directory they are in.
 pub(crate) fn build(processor: Processor) -> Result<PathBuf> {
     let shipped = library(processor)?;
-    let mut build = zigbuild(processor, "zigbuild")?;
+    let mut build = zigbuild(processor, "zigbuild");
     build.args(["--package", "rsl-cli", "--bins"]);
     compile(build, &target(processor), "")?;
     fs::copy(target(processor).join(processor.linux()).join("release/rsl"), shipped.join("rsl"))?;
@@ -81,7 +81,7 @@ pub(crate) fn library(processor: Processor) -> Result<PathBuf> {
         Processor::Arm => None,
     };
     let flag = profile.as_ref().map(|file| format!("-Cprofile-use={}", file.display()));
-    let mut build = zigbuild(processor, "rustc")?;
+    let mut build = zigbuild(processor, "rustc");
     build.env("RSL_SONAME", contents::soname());
     let own_target = target(processor).join("library");
     compile_library(build, &own_target, &flag.unwrap_or_default())?;
@@ -110,7 +110,7 @@ pub(crate) fn run() -> Result<bool> {
 }
 
 /// A command of cargo that links for the oldest glibc.
-fn zigbuild(processor: Processor, name: &str) -> Result<Command> {
+fn zigbuild(processor: Processor, name: &str) -> Command {
     let triple = processor.linux();
     let mut command = match processor {
         Processor::X86 => {
@@ -119,10 +119,10 @@ fn zigbuild(processor: Processor, name: &str) -> Result<Command> {
             zigbuild.args([name, "--config", "target-applies-to-host=true"]);
             zigbuild
         }
-        Processor::Arm => cross_zigbuild(&triple, name)?,
+        Processor::Arm => cross_zigbuild(&triple, name),
     };
     command.arg("--target").arg(format!("{triple}.{}.{}", GLIBC.0, GLIBC.1));
-    Ok(command)
+    command
 }
 
 /// Completes and runs a `cargo rustc`. These options shape the names of the symbols, so the build that

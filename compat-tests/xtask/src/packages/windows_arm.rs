@@ -22,7 +22,7 @@ pub(crate) fn directory() -> PathBuf {
 pub(crate) fn build() -> Result<()> {
     let flags = format!("{} -Cdebuginfo=0 -Cstrip=debuginfo", contents::short_paths()?);
     let build = |command: &str, package: &[&str], more: &[OsString]| -> Result<()> {
-        let mut cargo = cross_zigbuild(TARGET, command)?;
+        let mut cargo = cross_zigbuild(TARGET, command);
         cargo.args(["--release", "--locked", "--package"]).args(package).args(["--target", TARGET]);
         cargo.arg("--target-dir").arg(cross_target()).args(more).env("RUSTFLAGS", &flags);
         ensure!(cargo.status()?.success(), "{package:?} does not build for Windows on ARM64");
