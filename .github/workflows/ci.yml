@@ -20,7 +20,7 @@ concurrency:
 
 env:
   # The `rust-version` of Cargo.toml.
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   linux:

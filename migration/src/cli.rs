@@ -64,7 +64,6 @@ enum Command {
 }
 
 /// Runs the command that the arguments of this process name.
-#[must_use]
 pub fn main() -> ExitCode {
     let matches = help::grouped(Cli::command()).try_get_matches();
     output::end(match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {

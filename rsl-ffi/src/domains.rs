@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
 
 use crate::codes::rsl_status;
 use crate::machine::rsl_machine;
@@ -22,7 +22,7 @@ static POLICIES: Mutex<BTreeMap<usize, ExitPolicy>> = Mutex::new(BTreeMap::new()
 
 /// Every running notify callback holds this lock for reading, so that `rsl_remove_notify` can wait for those
 /// callbacks.
-static NOTIFYING: RwLock<()> = RwLock::new(());
+static NOTIFYING: RecursiveRwLock<()> = RecursiveRwLock::new(());
 
 thread_local! {
     static THREAD_NOTIFY: Cell<rsl_notify_fn> = const { Cell::new(None) };
@@ -40,8 +40,8 @@ pub(crate) fn forget(machine: *const rsl_machine) {
 
 /// Marks a notification as in progress until the returned guard is dropped. Also returns the notify function
 /// that was set for this thread, if any.
-pub(crate) fn notifying() -> (RwLockReadGuard<'static, ()>, rsl_notify_fn) {
-    (NOTIFYING.read_recursive(), THREAD_NOTIFY.get())
+pub(crate) fn notifying() -> (RecursiveRwLockReadGuard<'static, ()>, rsl_notify_fn) {
+    (NOTIFYING.read(), THREAD_NOTIFY.get())
 }
 
 /// Sets the exit policy for this machine, which the library consults before the machine ends the process. It

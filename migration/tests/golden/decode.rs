@@ -103,13 +103,13 @@ fn cases_of(vector: &Value, dir: &Path) -> Result<Vec<Case>, Failed> {
     let bytes = read("hex", "file")?.ok_or("a vector without bytes")?;
     let mut cases = vec![Case {
         line: json!({ "name": name, "kind": kind, "hex": bytes }),
-        fields: Some(fields.clone()).filter(|_| *id != 0),
+        fields: (*id != 0).then(|| fields.clone()),
     }];
     if let Some(packet) = read("packetHex", "packet")? {
         cases.push(Case {
             line: json!({ "name": format!("{name} in a packet"), "kind": "packet", "hex": packet }),
             // Learn port requests are not valid in packets.
-            fields: Some(fields).filter(|_| ![0, 8, 9].contains(&id.as_u64().unwrap_or(0))),
+            fields: (![0, 8, 9].contains(&id.as_u64().unwrap_or(0))).then_some(fields),
         });
     }
     Ok(cases)

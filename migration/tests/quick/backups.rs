@@ -34,7 +34,7 @@ impl Application for Sum {
 
     fn save(&self, into: &mut dyn Write) -> io::Result<()> {
         // The library also saves an empty object, to see whether objects share their data.
-        if self.total > 0 && self.failures.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
+        if self.total > 0 && self.failures.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
             return Err(io::Error::other("no memory"));
         }
         into.write_all(&self.total.to_le_bytes())

@@ -206,6 +206,7 @@ fn new_members_are_everywhere() {
 fn paths_that_are_none() {
     let place = tempfile::tempdir().unwrap();
     let missing = place.path().join("missing");
+    #[cfg_attr(not(unix), expect(unused_mut, reason = "only Unix has the case of a link"))]
     let mut cases = vec![(missing.clone(), "it does not exist")];
     #[cfg(unix)]
     {

@@ -49,7 +49,7 @@ impl Allowance {
     #[inline]
     fn take(&self, bytes: u64) -> bool {
         let add = |reserved| self.total_with(reserved, bytes);
-        self.reserved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        self.reserved.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 
     #[inline]

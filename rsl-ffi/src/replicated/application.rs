@@ -198,7 +198,7 @@ pub(super) const INLINE_COMMAND_LEN: usize = 128;
 
 /// A command, with the service version that the set must have reached before the command can be applied.
 pub(super) struct Command {
-    pub(super) bytes: SmallVec<[u8; INLINE_COMMAND_LEN]>,
+    pub(super) bytes: SmallVec<u8, INLINE_COMMAND_LEN>,
     pub(super) required_version: u32,
 }
 
@@ -208,7 +208,7 @@ impl Codec for Command {
     }
 
     fn decode(bytes: &[u8]) -> io::Result<Command> {
-        Ok(Command { bytes: SmallVec::from_slice(bytes), required_version: 0 })
+        Ok(Command { bytes: SmallVec::from(bytes), required_version: 0 })
     }
 
     /// Accepts any encoded command, and appends no suffix to it. Only the language binding can tell whether
@@ -221,7 +221,7 @@ impl Codec for Command {
 /// The answer to a command. Short answers are stored inline, which avoids allocating on one thread and
 /// freeing on another.
 #[derive(Default)]
-pub(super) struct AnswerBytes(pub(super) SmallVec<[u8; 32]>);
+pub(super) struct AnswerBytes(pub(super) SmallVec<u8, 32>);
 
 impl Codec for AnswerBytes {
     fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
@@ -229,7 +229,7 @@ impl Codec for AnswerBytes {
     }
 
     fn decode(bytes: &[u8]) -> io::Result<AnswerBytes> {
-        Ok(AnswerBytes(SmallVec::from_slice(bytes)))
+        Ok(AnswerBytes(SmallVec::from(bytes)))
     }
 }
 

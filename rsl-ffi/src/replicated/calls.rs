@@ -183,7 +183,7 @@ fn copy_command(
     if bytes.len() > INLINE_COMMAND_LEN {
         bindings::admit_write(member, [bytes.len() as u64])?;
     }
-    Ok(Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version })
+    Ok(Command { bytes: smallvec::SmallVec::from(bytes), required_version })
 }
 
 /// Writes to *bytes the size limit for the commands of one rsl_replica_write_many. Each command counts as its

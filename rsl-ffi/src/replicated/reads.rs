@@ -184,6 +184,7 @@ impl Group {
     }
 
     /// Waits until the state is current, or until all reads are cancelled. Returns on the completion thread.
+    #[expect(clippy::result_large_err, reason = "a whole group of reads shares one such result")]
     async fn confirm(&self, start: Start) -> Result<Confirmed, Outcome> {
         let mut confirmation = pin!(async { Ok(bindings::confirm(&self.member).await?) });
         let mut polls = 0;

@@ -109,13 +109,17 @@ fn build_rust(name: &str, sources: &Sources) -> Result<Program> {
 
     let program = directory.join("leases");
     let mut rustc = Command::new("rustc");
-    rustc.current_dir(root()).args(["--edition=2024", "-L"]).arg(native::target().join("debug/deps"));
+    rustc.current_dir(root()).arg("--edition=2024");
     rustc.arg(directory.join("main.rs")).arg("-o").arg(&program);
     rustc.arg(if sources.is_test { "--test" } else { "-Dwarnings" });
-    for name in ["rsl_core", "tokio", "serde", "serde_json"] {
-        let artifact = messages.iter().find(|message| message["target"]["name"] == name);
-        let file = artifact.and_then(|artifact| artifact["filenames"][0].as_str());
-        rustc.arg(format!("--extern={name}={}", file.with_context(|| format!("{name} is not built"))?));
+    for message in &messages {
+        let name = message["target"]["name"].as_str().unwrap_or_default();
+        let is_used = ["rsl_core", "tokio", "serde", "serde_json"].contains(&name);
+        // Cargo builds each crate in a directory of its own.
+        for file in message["filenames"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            rustc.arg("-L").arg(Path::new(file).parent().context("a file in a directory")?);
+            rustc.args(is_used.then(|| format!("--extern={name}={file}")));
+        }
     }
     native::run(&mut rustc).map(|()| Program::native("Rust", program))
 }

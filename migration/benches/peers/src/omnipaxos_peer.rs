@@ -68,7 +68,7 @@ pub fn run(mut mesh: Mesh, wal: Wal, acknowledged: &Sender<usize>) -> Result<(),
             wal.borrow_mut().sync()?;
         }
         for message in out.drain(..) {
-            mesh.say(message.get_receiver(), &postcard::to_stdvec(&message)?);
+            mesh.say(message.get_receiver(), &postcard::to_vec(&message)?);
         }
         mesh.flush()?;
         let now = paxos.get_decided_idx();

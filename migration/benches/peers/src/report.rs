@@ -32,7 +32,7 @@ pub fn range(values: impl Iterator<Item = f64>) -> [f64; 3] {
 /// A table of the rows of each load.
 pub fn table<'a>(loads: impl Iterator<Item = &'a [Row]>) -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
+    table.load_style(comfy_table::presets::ASCII_MARKDOWN);
     table.set_header([
         "load",
         "bytes",

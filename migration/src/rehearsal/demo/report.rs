@@ -156,7 +156,7 @@ impl Outcome {
     /// The result as a table and a line for each finding.
     pub(crate) fn text(&self, kept: Option<&Path>) -> String {
         let mut table = Table::new();
-        table.load_preset(presets::UTF8_FULL_CONDENSED);
+        table.load_style(presets::UTF8_FULL_CONDENSED);
         table.set_header(["replica", "role", "decree", "requests", "state hash", "checkpoint", "syncs"]);
         for replica in &self.replicas {
             table.add_row([

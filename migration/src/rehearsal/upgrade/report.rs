@@ -231,7 +231,7 @@ impl Rehearsal {
 
     fn steps_table(&self) -> Table {
         let mut steps = Table::new();
-        steps.load_preset(presets::UTF8_FULL_CONDENSED);
+        steps.load_style(presets::UTF8_FULL_CONDENSED);
         steps.set_header(["step", "took", "without primary", "longest gap", "requests", ""]);
         for step in &self.steps {
             let impact = self.impact(step);
@@ -249,7 +249,7 @@ impl Rehearsal {
 
     fn replicas_table(&self) -> Table {
         let mut replicas = Table::new();
-        replicas.load_preset(presets::UTF8_FULL_CONDENSED);
+        replicas.load_style(presets::UTF8_FULL_CONDENSED);
         replicas.set_header([
             "replica",
             "host",
@@ -277,7 +277,7 @@ impl Rehearsal {
 
     fn checks_table(&self) -> Table {
         let mut checks = Table::new();
-        checks.load_preset(presets::UTF8_FULL_CONDENSED);
+        checks.load_style(presets::UTF8_FULL_CONDENSED);
         checks.set_header(["check", "checked", ""]);
         for check in Check::ALL {
             let (checked_count, verdict) = self.verdict(check);

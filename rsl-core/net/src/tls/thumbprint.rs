@@ -148,7 +148,7 @@ fn read(text: &str, is_skipped: impl Fn(usize, char) -> bool) -> Result<Thumbpri
         })?;
         digits.push(u8::try_from(digit).expect("one digit"));
     }
-    let bytes: Vec<u8> = digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
+    let bytes: Vec<u8> = digits.as_chunks().0.iter().map(|[high, low]| high << 4 | low).collect();
     let wrong = || ThumbprintError::Length { text: text.to_owned(), count: digits.len() };
     match digits.len() {
         40 => bytes.try_into().map(Thumbprint::Sha1).map_err(|_| wrong()),

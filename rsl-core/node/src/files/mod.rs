@@ -255,7 +255,7 @@ impl Files {
     pub fn set_checkpoint(&self, decree: Decree) {
         let newer = |known: u64| (known == NO_CHECKPOINT || decree.0 > known).then_some(decree.0);
         // An error means that a newer checkpoint is current.
-        let _ = self.checkpoint.fetch_update(Ordering::SeqCst, Ordering::SeqCst, newer);
+        let _ = self.checkpoint.try_update(Ordering::SeqCst, Ordering::SeqCst, newer);
         let name = FileName::Checkpoint(decree);
         // This file may replace a damaged rollback checkpoint of the same decree. If a newer build has saved
         // it, it is useless for a rollback. So forget it until the next clean-up has read its version.

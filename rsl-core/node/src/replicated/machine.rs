@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rsl_core_protocol::format::Unfinished;
 use rsl_core_protocol::types::{Decree, Instant, RareBranch};
 use rsl_core_protocol::wire::Vote;
@@ -260,7 +260,8 @@ impl<A: ByteApplication> Core<A> {
         service.apply_totals.lock().add(took);
         self.recent.add(vote, state.time, has_rung, unapplied, state.answers.take());
         self.publish(&mut state, &service, Some(head));
-        drop(state);
+        // With a backlog, this thread would otherwise lock the state again before a blocked read wakes up.
+        RwLockWriteGuard::unlock_fair(state);
         callers.release();
         callers.applied(decree);
 

@@ -400,7 +400,7 @@ impl RequestQueue {
     /// that size. Subtracting requests from before the demotion can therefore briefly make the size too low.
     pub(crate) fn release(&self, count: u64, len: u64) {
         let less = |queued: u64| Some(queued.saturating_sub(len + count * OVERHEAD));
-        let _ = self.queued.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        let _ = self.queued.try_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
 }
 

@@ -12,6 +12,8 @@ mod helpers;
 mod idempotent;
 mod large;
 mod late;
+#[cfg(target_os = "linux")]
+mod local_reads;
 mod many;
 mod on_disk;
 mod on_loop;

@@ -128,8 +128,8 @@ pub(crate) fn last_writer(disk: &dyn Disk, directory: &Path) -> io::Result<LastW
         }
         read => read?,
     };
-    let copies = file.get(Progress::SIZE..).unwrap_or_default().chunks_exact(8);
-    let copies_are_current: Vec<bool> = copies.map(|copy| copy == checksum_in(&file)).collect();
+    let (copies, _) = file.get(Progress::SIZE..).unwrap_or_default().as_chunks::<8>();
+    let copies_are_current: Vec<bool> = copies.iter().map(|copy| copy == checksum_in(&file)).collect();
     Ok(match copies_are_current[..] {
         [false, ..] => LastWriter::Early,
         [true, true] => LastWriter::This,

@@ -342,7 +342,7 @@ impl Task {
             RUNNING => Some(RUN_AGAIN),
             _ => None,
         };
-        match self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, state_after_wake) {
+        match self.state.try_update(Ordering::AcqRel, Ordering::Acquire, state_after_wake) {
             Ok(IDLE_TASK) => {
                 self.submit();
                 true

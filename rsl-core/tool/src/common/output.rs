@@ -144,7 +144,6 @@ pub fn announce(text: impl Display) {
 }
 
 /// Prints the help or a command-line error, and returns the exit code.
-#[must_use]
 pub fn print_usage(usage: &clap::Error) -> ExitCode {
     let typed: Vec<String> =
         std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
@@ -176,7 +175,6 @@ pub fn is_open() -> bool {
 
 /// Flushes standard output and returns the final exit code: `code`, or 2 instead of 0 if the output
 /// could not be written.
-#[must_use]
 pub fn end(code: ExitCode) -> ExitCode {
     // It never fails.
     let _ = Stdout.flush();

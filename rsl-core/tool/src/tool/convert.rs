@@ -93,7 +93,6 @@ impl FromStr for Reconfiguration {
 
 impl Args {
     /// Runs the conversion. The exit code says whether everything could be converted.
-    #[must_use]
     pub fn run(self) -> ExitCode {
         match self.convert() {
             Ok(true) => ExitCode::SUCCESS,

@@ -24,7 +24,6 @@ pub struct Args {
 
 impl Args {
     /// Runs the command.
-    #[must_use]
     pub fn run(self) -> ExitCode {
         // The whole path shows a wrong current directory.
         let path = std::path::absolute(&self.directory).unwrap_or_else(|_| self.directory.clone());

@@ -63,7 +63,6 @@ pub struct Args {
 
 impl Args {
     /// Runs the recovery. The exit code says whether the new set can be started.
-    #[must_use]
     pub fn run(self) -> ExitCode {
         match self.recover() {
             Ok(true) => ExitCode::SUCCESS,

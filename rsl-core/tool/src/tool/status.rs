@@ -85,7 +85,7 @@ impl Reply {
 
 fn table(replicas: &[Replica<'_>]) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::UTF8_FULL_CONDENSED);
+    table.load_style(presets::UTF8_FULL_CONDENSED);
     let mut header = vec![
         "replica",
         "id",

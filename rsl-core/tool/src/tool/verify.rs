@@ -79,7 +79,6 @@ fn check_holds_state(file: &Path, problems: &mut Problems) -> Option<StoredPosit
 
 impl Args {
     /// Runs the check. The exit code says whether something is wrong.
-    #[must_use]
     pub fn run(self) -> ExitCode {
         match self.check(&mut output::Lines(output::Stdout)) {
             Ok(true) => ExitCode::SUCCESS,

@@ -24,7 +24,6 @@ pub struct Args {
 
 impl Args {
     /// Runs the command.
-    #[must_use]
     pub fn run(self) -> ExitCode {
         // A directory is marked as waiting only when a replica starts on it. Before that start, predict
         // whether it would find a loss.

@@ -8,7 +8,7 @@ use crate::base::steps::Outcome;
 
 /// Fails at a break, unless the major version has risen. Then it lists the breaks, and has no verdict.
 pub(crate) fn compare_rust_api() -> Result<Outcome> {
-    let mut check = prerequisites::cargo_tool("semver-checks", "0.51.0")?;
+    let mut check = prerequisites::cargo_tool("semver-checks", "0.52.0")?;
     // The feature `sim` is outside of the promise in docs/GUARANTEES.md. For a major release, the tool would
     // look for nothing.
     check.args(["--package", "rsl-core", "--default-features", "--release-type", "minor"]);

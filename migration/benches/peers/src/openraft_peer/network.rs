@@ -79,12 +79,12 @@ async fn answer(raft: &Raft, call: Vec<u8>) -> io::Result<Vec<u8>> {
     let answer = match postcard::from_bytes(&call).map_err(io::Error::other)? {
         Call::Append(call) => {
             let result = raft.append_entries(call).await.map_err(io::Error::other)?;
-            postcard::to_stdvec(&result.map_err(|error| match error {
+            postcard::to_vec(&result.map_err(|error| match error {
                 AppendError::Conflict { log_id, .. } => Refusal::Conflict(log_id),
                 AppendError::HigherVote(vote) => Refusal::HigherVote(vote),
             }))
         }
-        Call::Vote(call) => postcard::to_stdvec(&raft.vote(call).await.map_err(io::Error::other)?),
+        Call::Vote(call) => postcard::to_vec(&raft.vote(call).await.map_err(io::Error::other)?),
     };
     answer.map_err(io::Error::other)
 }
@@ -153,7 +153,7 @@ impl Way {
 
     async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T, Unreachable<Types>> {
         let (caller, answer) = oneshot::channel();
-        let call = postcard::to_stdvec(&call).map_err(|error| Unreachable::new(&error))?;
+        let call = postcard::to_vec(&call).map_err(|error| Unreachable::new(&error))?;
         self.0.send((call, caller)).map_err(|error| Unreachable::new(&error))?;
         let answer = answer.await.map_err(|error| Unreachable::new(&error))?;
         postcard::from_bytes(&answer).map_err(|error| Unreachable::new(&error))

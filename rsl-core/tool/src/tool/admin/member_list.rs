@@ -97,7 +97,7 @@ pub(super) fn list(set: &mut Set) -> Done {
         if primary.is_none() { set.legacy_primary(contacts.values().flatten()) } else { None };
 
     let mut table = Table::new();
-    table.load_preset(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
+    table.load_style(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
     let shows_versions = findings.values().any(|found| service_version::of_member(found).is_some());
     let version_heading = shows_versions.then_some(service_version::HEADING);
     table.set_header(["id", "address", "vote", "decree"].into_iter().chain(version_heading).chain(["state"]));

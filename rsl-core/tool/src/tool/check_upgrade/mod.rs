@@ -97,7 +97,6 @@ struct Start {
 
 impl Args {
     /// Runs the check. The exit code says whether the directory can be taken over.
-    #[must_use]
     pub fn run(self) -> ExitCode {
         let result = self.check().and_then(|report| {
             let mut out = output::Lines(output::Stdout);

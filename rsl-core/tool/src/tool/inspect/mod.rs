@@ -81,7 +81,6 @@ pub struct Args {
 
 impl Args {
     /// Runs the inspection. The exit code says whether something is wrong.
-    #[must_use]
     pub fn run(self) -> ExitCode {
         match self.inspect() {
             Ok(true) => ExitCode::SUCCESS,
