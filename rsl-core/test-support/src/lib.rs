@@ -58,6 +58,17 @@ impl Wait {
     }
 }
 
+/// Whether the thread with this name sleeps.
+#[cfg(target_os = "linux")]
+#[must_use]
+pub fn sleeps(name: &str) -> bool {
+    let stat = |task: std::io::Result<std::fs::DirEntry>| {
+        std::fs::read_to_string(task.ok()?.path().join("stat")).ok()
+    };
+    let mut threads = std::fs::read_dir("/proc/self/task").unwrap().filter_map(stat);
+    threads.any(|stat| stat.contains(&format!("({name}) S")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

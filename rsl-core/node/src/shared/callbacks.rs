@@ -35,6 +35,19 @@ impl Drop for Inside {
     }
 }
 
+/// Holds the lock exclusively, and hands it to those who wait. The execution thread would otherwise lock it
+/// for its next decree before they wake up.
+#[derive(Debug)]
+pub struct Exclusive<'a>(Option<RwLockWriteGuard<'a, ()>>);
+
+impl Drop for Exclusive<'_> {
+    fn drop(&mut self) {
+        if let Some(guard) = self.0.take() {
+            RwLockWriteGuard::unlock_fair(guard);
+        }
+    }
+}
+
 impl CallbackLock {
     /// The lock for the same replica after its next restart.
     pub fn for_next_run(&self) -> CallbackLock {
@@ -42,8 +55,8 @@ impl CallbackLock {
     }
 
     /// Takes the lock for a callback that changes the state.
-    pub fn exclusive(&self) -> (RwLockWriteGuard<'_, ()>, Inside) {
-        (self.lock.write(), self.unlocked())
+    pub fn exclusive(&self) -> (Exclusive<'_>, Inside) {
+        (Exclusive(Some(self.lock.write())), self.unlocked())
     }
 
     /// Takes the lock for a callback that reads the state.
@@ -87,5 +100,26 @@ mod tests {
         assert_eq!(inside(), [true, false, false]);
         drop(outer);
         assert_eq!(inside(), [false; 3]);
+    }
+
+    /// In one round, the reader might win the race for the lock by chance.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_waiting_shared_callback_comes_before_the_next_exclusive_one() {
+        let lock = &CallbackLock::default();
+        for round in 0..50 {
+            let executing = lock.exclusive();
+            let (end, ended) = std::sync::mpsc::channel::<()>();
+            let name = format!("reader {round}");
+            std::thread::scope(|scope| {
+                let read = move || drop((lock.shared(), ended.recv()));
+                std::thread::Builder::new().name(name.clone()).spawn_scoped(scope, read).unwrap();
+                test_support::until(|| test_support::sleeps(&name));
+                drop(executing);
+                let has_reader = lock.lock.try_write().is_none();
+                drop(end);
+                assert!(has_reader, "round {round}");
+            });
+        }
     }
 }

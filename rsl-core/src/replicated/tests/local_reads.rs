@@ -23,14 +23,6 @@ impl Application for Count {
     crate::serde_state!(Count);
 }
 
-/// Whether the thread with this name sleeps.
-fn sleeps(name: &str) -> bool {
-    let stat =
-        |task: io::Result<std::fs::DirEntry>| std::fs::read_to_string(task.ok()?.path().join("stat")).ok();
-    let mut threads = std::fs::read_dir("/proc/self/task").unwrap().filter_map(stat);
-    threads.any(|stat| stat.contains(&format!("({name}) S")))
-}
-
 #[tokio::test]
 async fn a_local_read_waits_for_one_batch_and_not_for_the_backlog() {
     // All new threads inherit this. On a processor of its own, the read could win the race for the lock.
@@ -48,7 +40,7 @@ async fn a_local_read_waits_for_one_batch_and_not_for_the_backlog() {
     let reader = member.clone();
     let thread = std::thread::Builder::new().name("local read".to_owned());
     let read = thread.spawn(move || reader.read_local(|count| count.0)).unwrap();
-    until(|| sleeps("local read")).await;
+    until(|| test_support::sleeps("local read")).await;
     MAY_CONTINUE.store(true, Ordering::SeqCst);
     writes.join_all().await;
     assert_eq!(read.join().unwrap(), Ok(1));
