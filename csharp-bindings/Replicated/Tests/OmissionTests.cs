@@ -30,6 +30,7 @@ static partial class OmissionTests
     static async Task APrivateFieldThatNoPropertyCanCarryFailsTheStart()
     {
         await Refuses<Hidden>("Hidden.cents ", "Hidden.tip ");
+        await Refuses<Fluent>("Fluent.count ", "Fluent.items ");
         await Refuses<Made<long>>(".value ");
         await Refuses<Box<Captured>>("Captured.<cents>P ");
         string why = (await Fails(Failure.Failed, () => TestSet.StartAsync(1, () => new Function<Hidden, long>(one => one.Sum())))).Message;
@@ -157,6 +158,22 @@ static partial class OmissionTests
         private long? sum;
 
         internal long Sum() => sum ??= Cents + twice;
+    }
+
+    [method: JsonConstructor]
+    sealed record Fluent(string Name)
+    {
+        private readonly List<int> items = [];
+        private int count = 1;
+        private string? upper;
+
+        public Fluent(IEnumerable<int> items) : this("") => this.items = [.. items ?? throw new ArgumentNullException(nameof(items))];
+
+        internal void Times(int times) => count = times;
+
+        internal bool Is(string other) => (upper ??= Name.ToUpperInvariant()) == other;
+
+        internal int Sum() => count * items.Sum();
     }
 
     sealed class Made<T>
