@@ -249,6 +249,9 @@ mod tests {
         let reloads = |settings: Settings| settings.into_setup().unwrap().config.reload_in_place;
         assert!(reloads(by_name().setup(|old| Setup::for_new_service(old.config, old.node))));
         assert!(reloads(by_name()) && !reloads(by_name().setup(|setup| setup.reload_in_place(false))));
+        let anew = ConfigBuilder::for_new_service("d").build().unwrap();
+        let anew = by_name().setup(|old| Setup::for_new_service(anew, old.node)).into_setup().unwrap().config;
+        assert!(anew.reload_in_place && anew.wait_for_all_founders && anew.step_down_in_place);
         let max_logs = |settings: Settings| settings.into_setup().unwrap().config.max_logs();
         assert_eq!(max_logs(by_name().config(|config| config.max_checkpoints(1))), 3);
         let by_method = by_name().config(|config| config.max_logs(4));

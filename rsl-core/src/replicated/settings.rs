@@ -307,7 +307,7 @@ impl Settings {
         setup.config = ConfigBuilder(setup.config).build()?;
         // A call of `setup` may have returned a fresh `Setup`, or have read the environment early.
         setup.config.is_new_service = true;
-        setup.config.reload_unless_chosen();
+        setup.config.for_replicated();
         let mut setup = setup.environment().with_environment()?;
         if self.binding_stops_host {
             setup.config.stop_host = false;

@@ -75,7 +75,10 @@ impl Unknown {
         }
 
         let has_word = |is_it: fn(&str) -> bool| unprefixed.split('_').any(is_it);
-        let is_about_hold = unprefixed.replace('_', "").starts_with("MAXSETV")
+        let is_about_hold = ["MAXSETV", "MAXVERS"]
+            .iter()
+            .any(|start| unprefixed.replace('_', "").starts_with(start))
+            || unprefixed.split('_').take(2).eq(["MAX", "SET"])
             || (has_word(|word| word.starts_with("VERS")) && has_word(|word| word == "MAX" || word == "SET"));
         let similar_setting = Setting::find(unprefixed)
             .or_else(|| Setting::find(unprefixed.strip_suffix("_DIR")?))

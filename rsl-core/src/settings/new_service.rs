@@ -92,9 +92,11 @@ impl Config {
         self.new_defaults.chosen & (1 << row as usize) != 0
     }
 
-    /// For a `Replicated`, which always loads into a new object.
+    /// Turns on what a `Replicated` has by default beyond other new services, unless the program has chosen.
     #[cfg(feature = "replicated")]
-    pub(crate) const fn reload_unless_chosen(&mut self) {
+    pub(crate) const fn for_replicated(&mut self) {
+        self.wait_for_all_founders |= !self.is_chosen(Row::wait_for_all_founders);
+        self.step_down_in_place |= !self.is_chosen(Row::step_down_in_place);
         self.reload_in_place |= !self.is_chosen(Row::reload_in_place);
     }
 

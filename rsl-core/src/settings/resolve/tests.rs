@@ -124,7 +124,9 @@ fn an_unknown_variable_fails_only_a_start_that_it_would_leave_without_tls() {
 #[test]
 fn a_misspelt_hold_fails_only_a_start_that_could_raise_the_version() {
     let new = || new_service("127.0.0.1:4000");
-    for name in ["RSL_MAX_SETVERSION", "RSL_MAX_SET_VERISON", "RSL_MAX_VERSION", "rsl_set_version"] {
+    for name in
+        ["RSL_MAX_SETVERSION", "RSL_MAX_SET_VERISON", "RSL_MAXVERSION", "RSL_MAX_SET", "rsl_set_version"]
+    {
         let refusal = resolve(new(), &[(name, "1")]).unwrap_err();
         assert!(refusal.contains(name) && refusal.contains("write RSL_MAX_SET_VERSION"), "{refusal}");
         resolve(new(), &[(name, "")]).unwrap();
