@@ -34,7 +34,7 @@ impl Database {
 
     /// Runs a statement at this member alone. It cannot write, so it may use any function.
     pub fn query(&self, sql: &str) -> StoreResult<String> {
-        Ok(statement::run_limited(&self.reader()?, sql)?)
+        Ok(statement::run_limited(&mut self.reader()?, sql)?)
     }
 
     fn reader(&self) -> rusqlite::Result<Connection> {
@@ -82,7 +82,7 @@ impl DiskApplication for Database {
         // The first read fixes what the transaction sees.
         reader.execute_batch("begin; select 1 from rsl_notes where key < 0")?;
         Ok(Box::new(move |into| {
-            reader.backup("main", &copy, None).map_err(io::Error::other)?;
+            reader.backup("main", &copy, None::<fn(_)>).map_err(io::Error::other)?;
             // The notes are this member's own.
             let cleared = Connection::open(&copy).and_then(|db| db.execute("delete from rsl_notes", []));
             cleared.map_err(io::Error::other).and_then(|_| io::copy(&mut copy, into)).map(drop)

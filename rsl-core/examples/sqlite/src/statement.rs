@@ -64,7 +64,7 @@ pub struct Transaction {
 
 impl Transaction {
     pub fn begin(file: &Path) -> Result<Transaction> {
-        let (db, wrote_largest_id) = (Connection::open(file)?, Arc::<AtomicBool>::default());
+        let (mut db, wrote_largest_id) = (Connection::open(file)?, Arc::<AtomicBool>::default());
         db.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
         db.execute_batch("pragma foreign_keys = on; pragma cache_spill = off; pragma temp_store = memory")?;
         disable_unstable_functions(&db)?;
@@ -91,15 +91,15 @@ impl Transaction {
 
     /// Undoes the failed statement. If SQLite has rolled back the whole transaction, repeats the accepted
     /// ones.
-    fn undo(&self) -> Result<()> {
+    fn undo(&mut self) -> Result<()> {
         if !self.db.is_autocommit() {
             return self.db.execute_batch("rollback to statement; release statement");
         }
         self.db.execute_batch("begin")?;
-        self.accepted.iter().try_for_each(|sql| self.write(sql).map(drop))
+        self.accepted.clone().iter().try_for_each(|sql| self.write(sql).map(drop))
     }
 
-    fn write(&self, sql: &str) -> Result<String> {
+    fn write(&mut self, sql: &str) -> Result<String> {
         let text = sql.trim_start().to_lowercase();
         if !KINDS.iter().any(|kind| text.starts_with(kind)) {
             return Err(refusal(format!("a statement begins with select, {}", KINDS.join(", "))));
@@ -112,7 +112,7 @@ impl Transaction {
                 "a foreign key cannot be deferred, because each statement is a transaction of its own",
             ));
         }
-        let answer = run_limited(&self.db, sql);
+        let answer = run_limited(&mut self.db, sql);
         // This comes first, because the answer may depend on a random id.
         if self.wrote_largest_id.swap(false, Ordering::Relaxed) {
             return Err(refusal("the largest row id is reserved"));
@@ -136,7 +136,7 @@ fn disable_unstable_functions(db: &Connection) -> Result<()> {
 }
 
 /// Runs one statement within the limits. They do not hold for the notes, which can be long.
-pub fn run_limited(db: &Connection, sql: &str) -> Result<String> {
+pub fn run_limited(db: &mut Connection, sql: &str) -> Result<String> {
     if sql.len() > MOST_BYTES.into() {
         return Err(refusal(format!("a statement has at most {MOST_BYTES} bytes")));
     }
@@ -173,7 +173,7 @@ fn run(db: &Connection, sql: &str) -> Result<String> {
     let only_reads = statement.readonly();
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
-        let values: Result<Vec<_>> = (0..columns).map(|column| row.get_ref(column).map(value)).collect();
+        let values: Result<Vec<_>> = (0..columns).map(|column| row.get_ref(column).and_then(value)).collect();
         let row = format!("{:?}", values?);
         length += row.len();
         if length > MOST_ANSWER {
@@ -187,10 +187,10 @@ fn run(db: &Connection, sql: &str) -> Result<String> {
     Ok(format!("{} rows changed", db.total_changes() - before))
 }
 
-/// The conversion of rusqlite panics at text that is not UTF-8.
-fn value(value: ValueRef<'_>) -> Value {
+/// The conversion of rusqlite fails at text that is not UTF-8.
+fn value(value: ValueRef<'_>) -> Result<Value> {
     match value {
-        ValueRef::Text(bytes) => Value::Text(String::from_utf8_lossy(bytes).into_owned()),
-        other => other.into(),
+        ValueRef::Text(bytes) => Ok(Value::Text(String::from_utf8_lossy(bytes).into_owned())),
+        other => Ok(other.try_into()?),
     }
 }
