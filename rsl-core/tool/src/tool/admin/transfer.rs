@@ -94,7 +94,8 @@ impl Transfer {
             };
         }
         if let Some((primary, _)) = set.legacy_primary(successor.into_iter()) {
-            return Err(legacy_primary_error(primary));
+            // A slow successor may have missed the query above.
+            return if primary == id { Ok(Step::Done(())) } else { Err(legacy_primary_error(primary)) };
         }
         if let Some(successor) = successor
             && !may_be_asked(successor)
