@@ -158,3 +158,9 @@ fn sets_with_other_ports_share_a_data_directory() {
     assert_eq!(set.wait_for_primary(), 1);
     assert!(init(&volume).unwrap_err().contains("it is not a member directory"));
 }
+
+#[test]
+fn a_founder_names_the_host_that_it_cannot_resolve() {
+    let mut set = Plan::new(2, &["--listen=127.0.0.1"]).unresolvable().start_first(1, &ours());
+    set.until_said(0, &["cannot resolve the host name of a member", "xxxxxxxx"]);
+}

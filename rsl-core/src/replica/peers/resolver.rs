@@ -20,8 +20,8 @@ use crate::types::{LogLimit, MemberId, Node};
 
 /// How long to wait before retrying the look-up of a peer whose address was not found [WIRE-4].
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The name of a container has no address until it runs, and the members of a set start seconds apart.
-const WARN_AFTER: Duration = Duration::from_secs(10);
+/// The name of a container has no address until it runs, and the members of a set start a moment apart.
+const WARN_AFTER: Duration = Duration::from_secs(2);
 /// The minimum interval between host name look-ups for a peer that also has a configured IP address. The
 /// limit is needed because both messages and connection failures trigger look-ups.
 const MIN_NAME_LOOK_UP_INTERVAL: Duration = Duration::from_secs(2);
