@@ -525,6 +525,9 @@ impl ExecutionOrder {
 
     /// Makes all notifications due, and drops all other jobs.
     fn make_all_due(&mut self) {
+        // After a panic of the execution thread, the loop may still run for a moment, and must not execute a
+        // later decree.
+        self.has_gap |= self.jobs.iter().any(Job::is_decree);
         self.jobs.retain(|job| matches!(job, Job::Notify(_)));
         self.bytes = 0;
         self.make_front_due();

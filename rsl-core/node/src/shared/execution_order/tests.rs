@@ -27,3 +27,22 @@ fn only_a_state_on_disk_waits_for_the_own_log() {
         assert!(matches!(order.next(&state), Due::Step(_)));
     }
 }
+
+/// [PROTO-136]
+#[test]
+fn no_decree_follows_one_that_a_dead_execution_thread_has_left() {
+    let execute = |decree| {
+        let header =
+            Header::new(ProtocolVersion::V6, MemberId::from_number(1), Decree(decree), 1, Ballot::EMPTY);
+        let vote = Vote::new(header, &VoteContent::default()).unwrap();
+        [Apply::Execute { vote, tokens: Vec::new(), change: None }]
+    };
+    let state = NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default());
+    let mut order = ExecutionOrder::new(u64::MAX);
+    order.submit(&state, Instant(0), execute(1));
+    order.ended();
+    order.take_due();
+    order.check_jobs(&state);
+    order.submit(&state, Instant(0), execute(2));
+    assert!(matches!(order.lend(&state), Some(Step::Abandon(..))));
+}
