@@ -7,6 +7,7 @@ use rustls::pki_types::UnixTime;
 use test_support::until;
 
 use super::*;
+use crate::tls::Mode;
 use crate::types::MemberId;
 
 fn start_of(year: i32) -> u64 {
@@ -17,7 +18,9 @@ fn start_of(year: i32) -> u64 {
 fn shown_at(tls: &Tls, seconds: u64) -> u64 {
     tls.stop_watching();
     tls.refresh(UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
-    tls.certificate_expires().unwrap().duration_since(UNIX_EPOCH).unwrap().as_secs()
+    // `certificate_expires` would refresh again, by the real time, if the refresh above has been slow.
+    let Mode::Tls { expires, .. } = *tls.mode() else { panic!("TLS is not in use") };
+    expires.unwrap().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
 /// A directory with certificates of the subject "member" that end in 2100 and in 2200. The second one starts
