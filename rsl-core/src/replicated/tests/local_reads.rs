@@ -30,12 +30,12 @@ async fn a_local_read_waits_for_one_batch_and_not_for_the_backlog() {
     let set = TestSet::start(1, Count::default).await;
     let member = set.member(set.leader().await);
     let mut writes = tokio::task::JoinSet::new();
-    for _ in 0..10 {
-        let member = member.clone();
-        writes.spawn(async move { member.write(&()).await.unwrap() });
+    for count in 1..=10 {
+        let writer = member.clone();
+        writes.spawn(async move { writer.write(&()).await.unwrap() });
         until(|| IS_APPLYING.load(Ordering::SeqCst)).await;
         // Each write is to get a log entry of its own.
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        until(|| member.inner.replica.shared().progress.pending() >= count).await;
     }
     let reader = member.clone();
     let thread = std::thread::Builder::new().name("local read".to_owned());
