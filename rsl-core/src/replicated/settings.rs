@@ -232,8 +232,7 @@ impl Settings {
     /// [`add_member`](super::Replicated::add_member).
     pub fn joining(directory: impl Into<PathBuf>, own: Member) -> Settings {
         let ConfigBuilder(config) = ConfigBuilder::for_new_service(directory);
-        let mut setup =
-            Setup::for_new_service(config, own.node).wait_for_all_founders(true).step_down_in_place(true);
+        let mut setup = Setup::for_new_service(config, own.node);
         setup.client_address = Some(own.client).filter(|address| !address.is_empty()).map(Bytes::from);
         Settings { setup, store: None, binding_stops_host: false, has_own_runtime: false }
     }
