@@ -93,10 +93,10 @@ mod tests {
         drop(first);
 
         // Of a member on another machine, only the lock of the file is seen.
-        let remote = open_beside(&store).unwrap();
-        remote.try_lock().unwrap();
+        let mut remote = StoreLock::default();
+        remote.add(open_beside(&store)).unwrap();
         assert_eq!(StoreLock::take(&store, true).unwrap_err(), StoreInUse);
-        remote.unlock().unwrap();
+        drop(remote);
         StoreLock::take(&store, true).unwrap();
     }
 }
