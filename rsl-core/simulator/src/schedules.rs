@@ -135,6 +135,27 @@ fn a_source_withdraws_the_checkpoint_that_goes_bad_before_a_copy() {
     reach(sets(3, &faults), |_| RareBranch::CheckpointWithdrawn.take_count() > 0);
 }
 
+/// No message wakes a secondary whose peers are frozen, and its only timer is that of the election [HARD-399].
+#[test]
+fn a_secondary_without_news_notices_its_deleted_files() {
+    let faults = [
+        (15, Fault::Freeze { node: 1, lasts: SECOND * 12 }),
+        (15, Fault::Freeze { node: 2, lasts: SECOND * 12 }),
+        (18, Fault::DeleteFiles { node: 0, checkpoints: true }),
+    ];
+    let plans = sets(3, &faults).map(|mut plan| {
+        plan.settings.election_delay = SECOND * 10;
+        plan.service.fast_failover = 0;
+        plan.writes = 0;
+        with_callbacks(plan)
+    });
+    reach(plans, |world| {
+        let node = world.nodes[0].process.as_ref().map(|process| &process.node);
+        node.is_some_and(|node| node.has_lost_files() && node.status().role == Role::Secondary)
+            && !world.is_healed()
+    });
+}
+
 /// Only a checkpoint of more than a MiB is synced in the background. The disks fail and lose power around its
 /// saves and copies [XFER-59].
 #[test]

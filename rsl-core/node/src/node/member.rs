@@ -336,13 +336,12 @@ impl Member {
         }
     }
 
-    /// Returns the time by which the event loop must run again. `is_idle` means that the engine has no timer.
-    pub(super) fn deadline(&self, cx: &Context, is_idle: bool) -> Option<Instant> {
-        // An idle engine has no timer. Without this deadline, the member would never notice a hung
-        // application or deleted files.
-        let periodic = is_idle.then(|| cx.absences.check_at());
+    /// Returns the time by which the event loop must run again.
+    pub(super) fn deadline(&self, cx: &Context) -> Option<Instant> {
         Instant::earliest([
-            periodic,
+            // The engine's timer can be an election delay away, or absent. The member must notice a hung
+            // application or deleted files sooner [HARD-399].
+            Some(cx.absences.check_at()),
             self.links.deadline(),
             self.identity.deadline(&cx.core),
             self.wishes.deadline(),
