@@ -41,6 +41,16 @@ static partial class OmissionTests
     }
 
     [Test]
+    static async Task APrivateObjectThatCallersFillFailsTheStart()
+    {
+        await Refuses<Basket>(
+            "Basket.items ", "Basket.prices ", "Basket.tags ", "Basket.steps ", "Basket.slots ", "Basket.counts ", "Basket.note ", "Basket.address ", "Basket.tip ");
+
+        await using var set = await TestSet.StartAsync(1, () => new Function<Lookups, long>(one => one.Sum()));
+        Equal(3 + 3 + 12, await set.WriteAsync(new Lookups([1, 2])));
+    }
+
+    [Test]
     static async Task EveryPartOfACommandOrAnAnswerIsChecked()
     {
         await Refuses<Box<Dictionary<string, (int, Pay[])>>>("Pay.Cents ");
@@ -174,6 +184,89 @@ static partial class OmissionTests
         internal bool Is(string other) => (upper ??= Name.ToUpperInvariant()) == other;
 
         internal int Sum() => count * items.Sum();
+    }
+
+    sealed class Basket
+    {
+        private readonly List<long> items = [];
+        private readonly Dictionary<string, long> prices = [];
+        private readonly HashSet<string> tags = [];
+        private readonly Queue<long> steps = [];
+        private readonly long[] slots = new long[4];
+        private readonly int[] counts = new int[4];
+        private readonly StringBuilder note = new();
+        private readonly Alias address = new();
+        private readonly Tip tip = new();
+
+        public Basket()
+        {
+        }
+
+        public Basket(IEnumerable<long> steps)
+        {
+            foreach (long step in steps)
+            {
+                this.steps.Enqueue(step);
+            }
+        }
+
+        public void Add(string name, long price)
+        {
+            items.Add(price);
+            prices[name] = price;
+        }
+
+        internal void Tag(string[] more) => tags.UnionWith(more);
+
+        internal void Put(int at, long value) => slots[at] = value;
+
+        internal void Count(int at) => counts[at]++;
+
+        internal void Note(string more) => note.Append(more);
+
+        internal void Send(long cents) => address.Cents = cents;
+
+        internal void Give(long cents) => tip.Cents = cents;
+
+        sealed class Tip
+        {
+            internal long Cents;
+        }
+    }
+
+    /// <summary>Its private objects are constant, or derived from what the JSON has.</summary>
+    sealed class Lookups
+    {
+        private readonly HashSet<long> index = [];
+        private readonly List<long> lazy = [];
+        private readonly List<long> units = [5, 7];
+        private readonly long[] weights = [1, 2];
+
+        public Lookups(List<long> items)
+        {
+            Items = items;
+            index.UnionWith(items);
+        }
+
+        public List<long> Items { get; }
+
+        internal void Add(long item)
+        {
+            Items.Add(item * units[0]);
+            index.Add(item);
+        }
+
+        internal bool IsUnit(long item) => units.Contains(item);
+
+        internal void CopyUnits(List<long> into) => into.AddRange(units);
+
+        internal void CopyWeight(long[] into, int at) => into[at] = weights[at];
+
+        internal long Sum()
+        {
+            lazy.AddRange(Items);
+            return index.Sum() + lazy.Sum() + units.Sum();
+        }
     }
 
     sealed class Made<T>

@@ -1,11 +1,11 @@
 // Finds the private fields that a program can fill, and that the JSON cannot [V7-60].
 //
-// A declaration does not tell such a value from a cache, a lock or a constant. The code that assigns the field does.
+// A declaration does not tell such a value from a cache, a lock or a constant. The code that assigns or fills the field does.
 
-using System.Buffers.Binary;
 using System.Reflection;
 using System.Reflection.Emit;
 using System.Runtime.CompilerServices;
+using System.Text;
 using System.Text.Json.Serialization.Metadata;
 using Rsl.Saving;
 
@@ -13,8 +13,8 @@ namespace Rsl;
 
 internal static class PrivateFields
 {
-    private static readonly Dictionary<short, OpCode> Codes =
-        typeof(OpCodes).GetFields().Select(field => (OpCode)field.GetValue(null)!).ToDictionary(code => code.Value);
+    private static readonly string[] FillingMethods = ["set_", "Add", "TryAdd", "Insert", "Append", "Enqueue", "Push", "UnionWith"];
+    private static readonly Type[] ResultsOfFilling = [typeof(void), typeof(bool), typeof(StringBuilder)];
 
     /// <summary>The fields of <paramref name="type"/> that only its callers' arguments reach. It is the contract's type, or a base of that.</summary>
     internal static IEnumerable<FieldInfo> LostBy(JsonTypeInfo contract, Type type)
@@ -33,7 +33,7 @@ internal static class PrivateFields
 
         // A getter, a private helper and the JSON's constructor may all derive the field from what the JSON has.
         bool MayDerive(Assignment one) => one.Method.IsConstructor
-            ? readsByConstructor && one.UsesArgument && IsRunByJson(one.Method)
+            ? readsByConstructor && (one.UsesArgument || one.IsInPlace) && IsRunByJson(one.Method)
             : one.Method.IsSpecialName || one.Method.GetParameters().Length == 0 || one.Method is { IsPrivate: true, IsStatic: false } || IsRunByJson(one.Method);
         // The constructor of a base, or a private one that another calls, may only ever get a constant.
         bool IsFromCaller(Assignment one) =>
@@ -47,11 +47,15 @@ internal static class PrivateFields
     private static IEnumerable<Assignment> AssignmentsIn(MethodBase method)
     {
         bool usesArgument = false;
-        foreach ((OpCode code, MemberInfo? operand) in InstructionsOf(method))
+        foreach ((OpCode code, MemberInfo? operand, FieldInfo? target) in Instructions.Of(method))
         {
             if (code == OpCodes.Stfld && operand is FieldInfo field && field.DeclaringType == method.DeclaringType)
             {
-                yield return new(field, method, usesArgument);
+                yield return new(field, method, usesArgument, IsInPlace: false);
+            }
+            else if (target is not null && Fills(code, operand))
+            {
+                yield return new(target, method, usesArgument, IsInPlace: true);
             }
             bool endsValue = code == OpCodes.Stfld || (code == OpCodes.Call && operand is ConstructorInfo { DeclaringType.IsValueType: false });
             bool loadsArgument = code.Name!.StartsWith("ldarg", StringComparison.Ordinal) && (code != OpCodes.Ldarg_0 || method.IsStatic);
@@ -59,42 +63,14 @@ internal static class PrivateFields
         }
     }
 
-    private static IEnumerable<MethodBase> CallsOf(MethodBase method) => InstructionsOf(method).Select(one => one.Operand).OfType<MethodBase>();
+    /// <summary>Whether the instruction puts a value into its target. A method with another result, such as DateTime.Add, gives a changed copy.</summary>
+    private static bool Fills(OpCode code, MemberInfo? operand) => operand is MethodInfo called
+        ? FillingMethods.Any(name => called.Name.StartsWith(name, StringComparison.Ordinal)) && ResultsOfFilling.Contains(called.ReturnType)
+        : code.Name!.Split('.')[0] is "stfld" or "stelem" or "stind" or "stobj";
 
-    /// <summary>Each instruction, with the field or the method that it names.</summary>
-    private static IEnumerable<(OpCode Code, MemberInfo? Operand)> InstructionsOf(MethodBase method)
-    {
-        byte[] bytes = method.GetMethodBody()?.GetILAsByteArray() ?? [];
-        for (int at = 0; at < bytes.Length;)
-        {
-            OpCode code = Codes[bytes[at] == OpCodes.Prefix1.Value ? BinaryPrimitives.ReadInt16BigEndian(bytes.AsSpan(at)) : bytes[at]];
-            at += code.Size;
-            int Number() => BinaryPrimitives.ReadInt32LittleEndian(bytes.AsSpan(at));
-            yield return (code, code == OpCodes.Stfld || code == OpCodes.Call ? Resolve(method, Number()) : null);
-            at += code.OperandType switch
-            {
-                OperandType.InlineNone => 0,
-                OperandType.ShortInlineBrTarget or OperandType.ShortInlineI or OperandType.ShortInlineVar => 1,
-                OperandType.InlineVar => 2,
-                OperandType.InlineI8 or OperandType.InlineR => 8,
-                OperandType.InlineSwitch => 4 + (4 * Number()),
-                _ => 4,
-            };
-        }
-    }
+    private static IEnumerable<MethodBase> CallsOf(MethodBase method) =>
+        Instructions.Of(method).Where(one => one.Code == OpCodes.Call).Select(one => one.Operand).OfType<MethodBase>();
 
-    /// <summary>Null if the member cannot be loaded, as when the program lacks an assembly that it never uses.</summary>
-    private static MemberInfo? Resolve(MethodBase method, int token)
-    {
-        try
-        {
-            return method.Module.ResolveMember(token, method.DeclaringType!.GenericTypeArguments, method.IsGenericMethod ? method.GetGenericArguments() : null);
-        }
-        catch (Exception error) when (error is ArgumentException or BadImageFormatException or IOException or TypeLoadException or MissingMemberException)
-        {
-            return null;
-        }
-    }
-
-    private readonly record struct Assignment(FieldInfo Field, MethodBase Method, bool UsesArgument);
+    /// <summary>One that is in place changes the object in the field, as when it adds to a list.</summary>
+    private readonly record struct Assignment(FieldInfo Field, MethodBase Method, bool UsesArgument, bool IsInPlace);
 }

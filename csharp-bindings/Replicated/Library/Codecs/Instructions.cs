@@ -1,0 +1,101 @@
+// Reads the instructions (IL) of a method, and follows the objects in its type's fields over the evaluation stack.
+
+using System.Buffers.Binary;
+using System.Collections.Immutable;
+using System.Reflection;
+using System.Reflection.Emit;
+
+namespace Rsl;
+
+/// <param name="Code">What it does.</param>
+/// <param name="Operand">The field or the method that it names.</param>
+/// <param name="Target">The field of the method's type that holds the object on which it acts, directly or as a part.</param>
+internal readonly record struct Instruction(OpCode Code, MemberInfo? Operand, FieldInfo? Target);
+
+internal static class Instructions
+{
+    private static readonly Dictionary<short, OpCode> Codes =
+        typeof(OpCodes).GetFields().Select(field => (OpCode)field.GetValue(null)!).ToDictionary(code => code.Value);
+
+    /// <summary>One pass is enough, because IL that only a later branch reaches begins with an empty stack (ECMA-335, III.1.7.5).</summary>
+    internal static IEnumerable<Instruction> Of(MethodBase method)
+    {
+        byte[] bytes = method.GetMethodBody()?.GetILAsByteArray() ?? [];
+        // The field from which each value comes, with the newest value first.
+        ImmutableList<FieldInfo?> stack = [];
+        Dictionary<int, ImmutableList<FieldInfo?>> atBranchTargets = [];
+        for (int at = 0; at < bytes.Length;)
+        {
+            OpCode code = Codes[bytes[at] == OpCodes.Prefix1.Value ? BinaryPrimitives.ReadInt16BigEndian(bytes.AsSpan(at)) : bytes[at]];
+            int operandAt = at + code.Size;
+            int Number() => BinaryPrimitives.ReadInt32LittleEndian(bytes.AsSpan(operandAt));
+            at = operandAt + code.OperandType switch
+            {
+                OperandType.InlineNone => 0,
+                OperandType.ShortInlineBrTarget or OperandType.ShortInlineI or OperandType.ShortInlineVar => 1,
+                OperandType.InlineVar => 2,
+                OperandType.InlineI8 or OperandType.InlineR => 8,
+                OperandType.InlineSwitch => 4 + (4 * Number()),
+                _ => 4,
+            };
+            MemberInfo? operand = code.OperandType is OperandType.InlineField or OperandType.InlineMethod ? Resolve(method, Number()) : null;
+
+            (int taken, int given) = EffectOf(code, operand);
+            bool hasTarget = taken > 0 && taken <= stack.Count && operand is not (ConstructorInfo or MethodInfo { IsStatic: true });
+            FieldInfo? target = hasTarget ? stack[taken - 1] : null;
+            yield return new(code, operand, target);
+
+            FieldInfo? source = operand is FieldInfo { IsStatic: false } field && field.DeclaringType == method.DeclaringType ? field
+                : GivesPart(code, operand) ? target : null;
+            stack = stack.RemoveRange(0, Math.Min(taken, stack.Count)).InsertRange(0, Enumerable.Repeat(source, given));
+            if (code.OperandType is OperandType.InlineBrTarget or OperandType.ShortInlineBrTarget)
+            {
+                atBranchTargets[at + (code.OperandType == OperandType.InlineBrTarget ? Number() : (sbyte)bytes[operandAt])] = stack;
+            }
+            if (code.FlowControl is FlowControl.Branch or FlowControl.Return or FlowControl.Throw)
+            {
+                stack = atBranchTargets.GetValueOrDefault(at, []);
+            }
+        }
+    }
+
+    /// <summary>How many values the instruction takes from the stack, and how many it puts there. An unknown call takes all.</summary>
+    private static (int Taken, int Given) EffectOf(OpCode code, MemberInfo? operand)
+    {
+        // The name of a fixed effect has one word for each value, as in Popref_popi_popi.
+        static int Count(StackBehaviour effect) => effect is StackBehaviour.Pop0 or StackBehaviour.Push0 ? 0 : $"{effect}".Split('_').Length;
+        if (code.StackBehaviourPop != StackBehaviour.Varpop)
+        {
+            return (Count(code.StackBehaviourPop), Count(code.StackBehaviourPush));
+        }
+        if (operand is not MethodBase called)
+        {
+            return (int.MaxValue, 0);
+        }
+        bool creates = code == OpCodes.Newobj;
+        bool hasResult = creates || (called is MethodInfo { ReturnType: var result } && result != typeof(void));
+        return (called.GetParameters().Length + (creates || called.IsStatic ? 0 : 1), hasResult ? 1 : 0);
+    }
+
+    /// <summary>Whether the result is the target itself, or one of its fields, items or properties.</summary>
+    private static bool GivesPart(OpCode code, MemberInfo? operand) => operand is MethodInfo called
+        ? called.Name.StartsWith("get_", StringComparison.Ordinal)
+        : code.Name!.Split('.')[0] is "dup" or "castclass" or "ldfld" or "ldflda" or "ldelem" or "ldelema";
+
+    /// <summary>Null if the member cannot be loaded, as when the program lacks an assembly that it never uses.</summary>
+    private static MemberInfo? Resolve(MethodBase method, int token)
+    {
+        try
+        {
+            MemberInfo? member =
+                method.Module.ResolveMember(token, method.DeclaringType!.GenericTypeArguments, method.IsGenericMethod ? method.GetGenericArguments() : null);
+            // The types of a signature are loaded at its first use.
+            _ = (member as MethodBase)?.GetParameters();
+            return member;
+        }
+        catch (Exception error) when (error is ArgumentException or BadImageFormatException or IOException or TypeLoadException or MissingMemberException)
+        {
+            return null;
+        }
+    }
+}
