@@ -1,5 +1,7 @@
 //! What the tool refuses and advises beside a legacy member, and on the way back.
 
+use std::time::Duration;
+
 use super::*;
 
 /// Primary 101 and secondary 102, which listen on IPv4 and IPv6, and the legacy member 103.
@@ -35,6 +37,30 @@ fn no_command_puts_an_ipv6_address_beside_a_legacy_member() {
     assert_refused(0, &["move", &at_ipv6("102"), "--force"]);
     old.kill();
     assert_refused(0, &["add", &new]);
+}
+
+#[test]
+fn a_transfer_to_the_legacy_primary_succeeds_although_it_answers_late() {
+    /// Outlasts the tool's first two queries to the successor.
+    const FREEZE: Duration = Duration::from_secs(7);
+    let mut plan = Plan::new(2, &[]);
+    let old = Host::start(&legacy(), plan.hosts.pop().unwrap()).unwrap();
+    plan.hosts[0].extra.extend(["--admin=socket", "--cannot-become"].map(str::to_owned));
+    let set = plan.start(&ours());
+    let transfer = || rsl(&["transfer", text(&set.dir(0)), "102"]);
+    until_ok(transfer);
+
+    let pid = old.pid().unwrap().to_string();
+    let signal = |name: &str| assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
+    signal("-STOP");
+    let said = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            std::thread::sleep(FREEZE);
+            signal("-CONT");
+        });
+        transfer()
+    });
+    assert_has(&said.unwrap(), "member 102 is the primary");
 }
 
 #[test]

@@ -84,18 +84,19 @@ impl Transfer {
         if !set.node(id)?.is_voting() {
             return Err(format!("member {id} has no vote: promote it first"));
         }
-        let is_legacy = successor.is_none() && set.legacy_status(id).is_some();
-        if is_legacy {
-            return match set.any_primary()? {
-                Primary::Legacy(primary, _) if primary == id => Ok(Step::Done(())),
-                Primary::Legacy(..) | Primary::Ours(_) => Err(format!(
+        if successor.is_none() {
+            // The search for the primary waits, so it also finds a legacy one that misses a single query.
+            if matches!(set.any_primary()?, Primary::Legacy(primary, _) if primary == id) {
+                return Ok(Step::Done(()));
+            }
+            if set.legacy_status(id).is_some() {
+                return Err(format!(
                     "member {id} {RUNS_LEGACY}, which cannot be handed leadership: have its service call AttemptPromotion"
-                )),
-            };
+                ));
+            }
         }
         if let Some((primary, _)) = set.legacy_primary(successor.into_iter()) {
-            // A slow successor may have missed the query above.
-            return if primary == id { Ok(Step::Done(())) } else { Err(legacy_primary_error(primary)) };
+            return Err(legacy_primary_error(primary));
         }
         if let Some(successor) = successor
             && !may_be_asked(successor)
