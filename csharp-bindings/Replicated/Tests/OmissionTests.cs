@@ -2,6 +2,7 @@
 
 using System.Collections;
 using System.Reflection;
+using System.Reflection.Emit;
 using System.Text;
 using System.Text.Json;
 using System.Text.Json.Serialization;
@@ -32,7 +33,7 @@ static partial class OmissionTests
         await Refuses<Hidden>("Hidden.cents ", "Hidden.tip ");
         await Refuses<Fluent>("Fluent.count ", "Fluent.items ");
         await Refuses<Made<long>>(".value ");
-        await Refuses<Box<Captured>>("Captured.<cents>P ");
+        await Refuses<Box<Captured>>("Captured.cents is not in the JSON, so its value would be lost. Declare a property");
         string why = (await Fails(Failure.Failed, () => TestSet.StartAsync(1, () => new Function<Hidden, long>(one => one.Sum())))).Message;
         Contains("JsonIgnoreCondition.WhenWriting)]. Any other cure adds a field", why);
 
@@ -45,9 +46,33 @@ static partial class OmissionTests
     {
         await Refuses<Basket>(
             "Basket.items ", "Basket.prices ", "Basket.tags ", "Basket.steps ", "Basket.slots ", "Basket.counts ", "Basket.note ", "Basket.address ", "Basket.tip ");
+        await Refuses<Cart>("Cart.items ", "Cart.tips ", "Cart.prices ", "Cart.late ", "Cart.unique ", "Cart.sizes ", "Cart.chain is not in the JSON, so its value would be lost. Remove `readonly`");
 
         await using var set = await TestSet.StartAsync(1, () => new Function<Lookups, long>(one => one.Sum()));
         Equal(3 + 3 + 12, await set.WriteAsync(new Lookups([1, 2])));
+    }
+
+    [Test]
+    static async Task AMethodThatNeedsAnAbsentAssemblyIsNotRead()
+    {
+        static TypeBuilder Class(string name, out PersistedAssemblyBuilder assembly)
+        {
+            assembly = new(new(name), typeof(object).Assembly);
+            return assembly.DefineDynamicModule(name).DefineType(name, TypeAttributes.Public);
+        }
+        Type absent = Class("Absent", out _).CreateType();
+        TypeBuilder command = Class("Command", out PersistedAssemblyBuilder deployed);
+        command.DefineField("Cents", typeof(long), FieldAttributes.Assembly);
+        ILGenerator unused = command.DefineMethod("Unused", MethodAttributes.Public).GetILGenerator();
+        unused.DeclareLocal(absent);
+        unused.Emit(OpCodes.Ret);
+        command.CreateType();
+        using MemoryStream image = new();
+        deployed.Save(image);
+
+        MethodInfo refuses = typeof(OmissionTests).GetMethod(nameof(Refuses), BindingFlags.NonPublic | BindingFlags.Static)!;
+        string[] parts = ["Command.Cents "];
+        await (Task)refuses.MakeGenericMethod(Assembly.Load(image.ToArray()).GetType("Command")!).Invoke(null, [parts])!;
     }
 
     [Test]
@@ -234,6 +259,50 @@ static partial class OmissionTests
         }
     }
 
+    sealed class Cart
+    {
+        private readonly List<Line> tips = [];
+        private readonly Dictionary<string, long> prices = [];
+        private readonly List<long> unique = [];
+        private readonly List<long> sizes = [];
+        private readonly LinkedList<long> chain = [];
+        private List<long> items = [];
+        private List<long>? late;
+
+        public long this[string name] { get => prices[name]; set => prices[name] = value; }
+
+        public void Add(long item) => items.Add(item);
+
+        public void Reset() => items = [];
+
+        public void Tip(long cents) => tips.Add(new Line { Cents = cents });
+
+        public void AddLate(long item) => (late ??= []).Add(item);
+
+        public void AddOnce(long item)
+        {
+            if (!unique.Exists(one => one == item))
+            {
+                unique.Add(item);
+            }
+        }
+
+        public void Size(long size)
+        {
+            lock (sizes)
+            {
+                sizes.Add(size switch { 1 => 2, 2 => 3, 3 => 4, 4 => 9, _ => size });
+            }
+        }
+
+        public void Chain(long item) => chain.AddLast(item);
+
+        sealed class Line
+        {
+            public long Cents;
+        }
+    }
+
     /// <summary>Its private objects are constant, or derived from what the JSON has.</summary>
     sealed class Lookups
     {
@@ -241,6 +310,7 @@ static partial class OmissionTests
         private readonly List<long> lazy = [];
         private readonly List<long> units = [5, 7];
         private readonly long[] weights = [1, 2];
+        private readonly TimeSpan grace = TimeSpan.FromDays(1);
 
         public Lookups(List<long> items)
         {
@@ -257,6 +327,8 @@ static partial class OmissionTests
         }
 
         internal bool IsUnit(long item) => units.Contains(item);
+
+        internal TimeSpan Due(TimeSpan term) => grace.Add(term);
 
         internal void CopyUnits(List<long> into) => into.AddRange(units);
 

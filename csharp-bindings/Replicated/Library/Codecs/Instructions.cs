@@ -10,7 +10,8 @@ namespace Rsl;
 /// <param name="Code">What it does.</param>
 /// <param name="Operand">The field or the method that it names.</param>
 /// <param name="Target">The field of the method's type that holds the object on which it acts, directly or as a part.</param>
-internal readonly record struct Instruction(OpCode Code, MemberInfo? Operand, FieldInfo? Target);
+/// <param name="TakesConstant">Whether the last value that it takes comes from no argument, variable or field.</param>
+internal readonly record struct Instruction(OpCode Code, MemberInfo? Operand, FieldInfo? Target, bool TakesConstant);
 
 internal static class Instructions
 {
@@ -21,11 +22,16 @@ internal static class Instructions
     internal static IEnumerable<Instruction> Of(MethodBase method)
     {
         byte[] bytes = method.GetMethodBody()?.GetILAsByteArray() ?? [];
-        // The field from which each value comes, with the newest value first.
-        ImmutableList<FieldInfo?> stack = [];
-        Dictionary<int, ImmutableList<FieldInfo?>> atBranchTargets = [];
+        // The newest value is first.
+        ImmutableList<Value> stack = [];
+        Dictionary<int, ImmutableList<Value>> atBranchTargets = [];
+        Dictionary<int, FieldInfo?> variables = [];
         for (int at = 0; at < bytes.Length;)
         {
+            if (atBranchTargets.TryGetValue(at, out ImmutableList<Value>? arriving))
+            {
+                stack = [.. arriving.Select((value, index) => value.Or(stack.ElementAtOrDefault(index)))];
+            }
             OpCode code = Codes[bytes[at] == OpCodes.Prefix1.Value ? BinaryPrimitives.ReadInt16BigEndian(bytes.AsSpan(at)) : bytes[at]];
             int operandAt = at + code.Size;
             int Number() => BinaryPrimitives.ReadInt32LittleEndian(bytes.AsSpan(operandAt));
@@ -38,28 +44,41 @@ internal static class Instructions
                 OperandType.InlineSwitch => 4 + (4 * Number()),
                 _ => 4,
             };
-            MemberInfo? operand = code.OperandType is OperandType.InlineField or OperandType.InlineMethod ? Resolve(method, Number()) : null;
+            MemberInfo? operand = code.OperandType is OperandType.InlineField or OperandType.InlineMethod
+                ? method.Module.ResolveMember(Number(), method.DeclaringType!.GenericTypeArguments, method.IsGenericMethod ? method.GetGenericArguments() : null)
+                : null;
 
             (int taken, int given) = EffectOf(code, operand);
-            bool hasTarget = taken > 0 && taken <= stack.Count && operand is not (ConstructorInfo or MethodInfo { IsStatic: true });
-            FieldInfo? target = hasTarget ? stack[taken - 1] : null;
-            yield return new(code, operand, target);
+            Value[] inputs = [.. stack.Take(taken)];
+            FieldInfo? target = inputs.Length == taken && operand is not (ConstructorInfo or MethodInfo { IsStatic: true }) ? inputs.LastOrDefault()?.Field : null;
+            yield return new(code, operand, target, inputs is [{ IsConstant: true }, ..]);
 
+            // The number of a variable is the operand, or the end of the name, as in ldloc.2.
+            int Variable() => at > operandAt ? bytes[operandAt] : code.Name![^1] - '0';
+            if (KindOf(code) == "stloc")
+            {
+                variables[Variable()] = target;
+            }
             FieldInfo? source = operand is FieldInfo { IsStatic: false } field && field.DeclaringType == method.DeclaringType ? field
+                : KindOf(code) == "ldloc" ? variables.GetValueOrDefault(Variable())
                 : GivesPart(code, operand) ? target : null;
-            stack = stack.RemoveRange(0, Math.Min(taken, stack.Count)).InsertRange(0, Enumerable.Repeat(source, given));
+            bool isConstant = KindOf(code) is not ("ldarg" or "ldarga" or "ldloc" or "ldloca") && inputs.All(input => input.IsConstant);
+            stack = stack.RemoveRange(0, inputs.Length).InsertRange(0, Enumerable.Repeat(new Value(source, isConstant), given));
             if (code.OperandType is OperandType.InlineBrTarget or OperandType.ShortInlineBrTarget)
             {
                 atBranchTargets[at + (code.OperandType == OperandType.InlineBrTarget ? Number() : (sbyte)bytes[operandAt])] = stack;
             }
             if (code.FlowControl is FlowControl.Branch or FlowControl.Return or FlowControl.Throw)
             {
-                stack = atBranchTargets.GetValueOrDefault(at, []);
+                stack = [];
             }
         }
     }
 
-    /// <summary>How many values the instruction takes from the stack, and how many it puts there. An unknown call takes all.</summary>
+    /// <summary>The name without its variant: ldloc for ldloc.s.</summary>
+    internal static string KindOf(OpCode code) => code.Name!.Split('.')[0];
+
+    /// <summary>How many values the instruction takes from the stack, and how many it puts there. A return or an indirect call takes all.</summary>
     private static (int Taken, int Given) EffectOf(OpCode code, MemberInfo? operand)
     {
         // The name of a fixed effect has one word for each value, as in Popref_popi_popi.
@@ -80,22 +99,12 @@ internal static class Instructions
     /// <summary>Whether the result is the target itself, or one of its fields, items or properties.</summary>
     private static bool GivesPart(OpCode code, MemberInfo? operand) => operand is MethodInfo called
         ? called.Name.StartsWith("get_", StringComparison.Ordinal)
-        : code.Name!.Split('.')[0] is "dup" or "castclass" or "ldfld" or "ldflda" or "ldelem" or "ldelema";
+        : KindOf(code) is "dup" or "castclass" or "ldfld" or "ldflda" or "ldelem" or "ldelema";
 
-    /// <summary>Null if the member cannot be loaded, as when the program lacks an assembly that it never uses.</summary>
-    private static MemberInfo? Resolve(MethodBase method, int token)
+    /// <summary>A value on the stack, with the field from which it comes.</summary>
+    private sealed record Value(FieldInfo? Field, bool IsConstant)
     {
-        try
-        {
-            MemberInfo? member =
-                method.Module.ResolveMember(token, method.DeclaringType!.GenericTypeArguments, method.IsGenericMethod ? method.GetGenericArguments() : null);
-            // The types of a signature are loaded at its first use.
-            _ = (member as MethodBase)?.GetParameters();
-            return member;
-        }
-        catch (Exception error) when (error is ArgumentException or BadImageFormatException or IOException or TypeLoadException or MissingMemberException)
-        {
-            return null;
-        }
+        /// <summary>The value at a place where two paths meet.</summary>
+        internal Value Or(Value? other) => other is null ? this : new(Field ?? other.Field, IsConstant && other.IsConstant);
     }
 }

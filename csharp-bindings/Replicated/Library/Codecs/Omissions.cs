@@ -17,7 +17,8 @@ internal static class Omissions
 {
     /// <summary>Ends the refusal. In a set that exists, the first cure that comes to mind would stop the members with the earlier build.</summary>
     internal const string Advice =
-        "[JsonIgnore] changes no bytes. If the state saves the same type, write [JsonIgnore(Condition = JsonIgnoreCondition.WhenWriting)]. "
+        "For a type that you cannot change, write a JsonConverter. "
+        + "[JsonIgnore] changes no bytes. If the state saves the same type, write [JsonIgnore(Condition = JsonIgnoreCondition.WhenWriting)]. "
         + "Any other cure adds a field, so a set that already runs needs an upgrade of the service (see docs/SERVICES.md#upgrade-your-service).";
 
     private const string BackingSuffix = ">k__BackingField";
@@ -63,7 +64,7 @@ internal static class Omissions
         };
         return from member in isJudged ? own.SelectMany(type => ValuesOf(contract, type)) : []
                where !IsMarked(member) && !contract.Properties.Any(property => Covers(contract, property, member))
-               select $"{TypeCheck.NameOf(member.DeclaringType!)}.{member.Name} is not in the JSON, so its value would be lost. {CureOf(contract, member)}";
+               select $"{TypeCheck.NameOf(member.DeclaringType!)}.{(member is FieldInfo field ? Shape.NameOf(field) : member.Name)} is not in the JSON, so its value would be lost. {CureOf(contract, member)}";
     }
 
     private static string CureOf(JsonTypeInfo contract, MemberInfo member)
@@ -72,12 +73,17 @@ internal static class Omissions
         return contract.Properties.FirstOrDefault(property => Is(property, member) && IsDroppedAsReadOnly(property)) switch
         {
             _ when contract.Kind != JsonTypeInfoKind.Object => $"Move it into a record beside the collection. {OnPurpose}",
+            null when IsCaptured(member) => "Declare a property for this parameter of the constructor, with [JsonIgnore] if it is left out on purpose.",
+            null when member is FieldInfo { IsInitOnly: true } => $"Remove `readonly`, and make it public or give it [JsonInclude]. {OnPurpose}",
             null => $"Make it public, or give it [JsonInclude]. {OnPurpose}",
             { AssociatedParameter: null } =>
                 "If it is constant or computed, give it [JsonIgnore]. Otherwise give it a public setter, because the options ignore what is read-only.",
             _ => $"Give it [JsonIgnore(Condition = JsonIgnoreCondition.Never)], because the options ignore what is read-only. {OnPurpose}",
         };
     }
+
+    /// <summary>Whether the compiler has made this field for a parameter of a primary constructor.</summary>
+    private static bool IsCaptured(MemberInfo member) => member is FieldInfo && member.Name.EndsWith(">P", StringComparison.Ordinal);
 
     /// <summary>The properties that evidently hold a value, the fields that are not private, and the private ones that are lost.</summary>
     private static IEnumerable<MemberInfo> ValuesOf(JsonTypeInfo contract, Type type) =>

@@ -14,7 +14,6 @@ namespace Rsl;
 internal static class PrivateFields
 {
     private static readonly string[] FillingMethods = ["set_", "Add", "TryAdd", "Insert", "Append", "Enqueue", "Push", "UnionWith"];
-    private static readonly Type[] ResultsOfFilling = [typeof(void), typeof(bool), typeof(StringBuilder)];
 
     /// <summary>The fields of <paramref name="type"/> that only its callers' arguments reach. It is the contract's type, or a base of that.</summary>
     internal static IEnumerable<FieldInfo> LostBy(JsonTypeInfo contract, Type type)
@@ -25,16 +24,15 @@ internal static class PrivateFields
             return [];
         }
         MethodBase[] code = [.. type.GetConstructors(Shape.Declared), .. type.GetMethods(Shape.Declared | BindingFlags.Static)];
-        ILookup<int, Assignment> assignments = code.Where(method => !method.IsDefined(typeof(CompilerGeneratedAttribute)))
-            .SelectMany(AssignmentsIn).ToLookup(one => one.Field.MetadataToken);
-        MethodBase[] ofJson = contract.ConstructorAttributeProvider is MethodBase constructor ? [constructor, .. CallsOf(constructor)] : [];
+        ILookup<int, Assignment> assignments = code.SelectMany(method => IfLoadable(AssignmentsIn(method))).ToLookup(one => one.Field.MetadataToken);
+        MethodBase[] ofJson = contract.ConstructorAttributeProvider is MethodBase constructor ? [constructor, .. IfLoadable(CallsOf(constructor))] : [];
         bool readsByConstructor = contract.Properties.Any(property => property.AssociatedParameter is not null);
         bool IsRunByJson(MethodBase method) => ofJson.Any(method.HasSameMetadataDefinitionAs);
 
         // A getter, a private helper and the JSON's constructor may all derive the field from what the JSON has.
         bool MayDerive(Assignment one) => one.Method.IsConstructor
-            ? readsByConstructor && (one.UsesArgument || one.IsInPlace) && IsRunByJson(one.Method)
-            : one.Method.IsSpecialName || one.Method.GetParameters().Length == 0 || one.Method is { IsPrivate: true, IsStatic: false } || IsRunByJson(one.Method);
+            ? readsByConstructor && (one.UsesArgument || one.Change == Change.Fills) && IsRunByJson(one.Method)
+            : one.Change != Change.Resets && (one.IsInHelper || IsRunByJson(one.Method));
         // The constructor of a base, or a private one that another calls, may only ever get a constant.
         bool IsFromCaller(Assignment one) =>
             one.UsesArgument && (!one.Method.IsConstructor || (type == contract.Type && !(one.Method.IsPrivate && IsRunByJson(one.Method))));
@@ -46,31 +44,66 @@ internal static class PrivateFields
     /// <summary>An assignment uses an argument if one is loaded after the previous assignment, or the call of a base's constructor.</summary>
     private static IEnumerable<Assignment> AssignmentsIn(MethodBase method)
     {
+        if (method.IsDefined(typeof(CompilerGeneratedAttribute)))
+        {
+            yield break;
+        }
+        int parameters = method.GetParameters().Length;
+        // The JSON never uses an indexer, whose setter has more parameters than that of a property.
+        bool isHelper = parameters == 0 || (method.IsSpecialName && parameters == 1) || method is { IsPrivate: true, IsStatic: false };
         bool usesArgument = false;
-        foreach ((OpCode code, MemberInfo? operand, FieldInfo? target) in Instructions.Of(method))
+        foreach ((OpCode code, MemberInfo? operand, FieldInfo? target, bool takesConstant) in Instructions.Of(method))
         {
             if (code == OpCodes.Stfld && operand is FieldInfo field && field.DeclaringType == method.DeclaringType)
             {
-                yield return new(field, method, usesArgument, IsInPlace: false);
+                yield return new(field, method, isHelper, usesArgument, takesConstant && parameters == 0 ? Change.Resets : Change.Sets);
+                usesArgument = false;
             }
             else if (target is not null && Fills(code, operand))
             {
-                yield return new(target, method, usesArgument, IsInPlace: true);
+                yield return new(target, method, isHelper, usesArgument, Change.Fills);
             }
-            bool endsValue = code == OpCodes.Stfld || (code == OpCodes.Call && operand is ConstructorInfo { DeclaringType.IsValueType: false });
-            bool loadsArgument = code.Name!.StartsWith("ldarg", StringComparison.Ordinal) && (code != OpCodes.Ldarg_0 || method.IsStatic);
-            usesArgument = !endsValue && (usesArgument || loadsArgument);
+            else if (code == OpCodes.Call && operand is ConstructorInfo { DeclaringType.IsValueType: false })
+            {
+                usesArgument = false;
+            }
+            usesArgument |= Instructions.KindOf(code) is "ldarg" or "ldarga" && (code != OpCodes.Ldarg_0 || method.IsStatic);
         }
     }
 
-    /// <summary>Whether the instruction puts a value into its target. A method with another result, such as DateTime.Add, gives a changed copy.</summary>
+    /// <summary>Whether the instruction puts a value into its target.</summary>
     private static bool Fills(OpCode code, MemberInfo? operand) => operand is MethodInfo called
-        ? FillingMethods.Any(name => called.Name.StartsWith(name, StringComparison.Ordinal)) && ResultsOfFilling.Contains(called.ReturnType)
-        : code.Name!.Split('.')[0] is "stfld" or "stelem" or "stind" or "stobj";
+        ? FillingMethods.Any(name => called.Name.StartsWith(name, StringComparison.Ordinal)) && !GivesCopy(called)
+        : Instructions.KindOf(code) is "stfld" or "stelem" or "stind" or "stobj";
+
+    /// <summary>DateTime.Add and ImmutableList.Add leave their target as it is.</summary>
+    private static bool GivesCopy(MethodInfo called) => called.ReturnType == called.DeclaringType && called.ReturnType != typeof(StringBuilder);
 
     private static IEnumerable<MethodBase> CallsOf(MethodBase method) =>
         Instructions.Of(method).Where(one => one.Code == OpCodes.Call).Select(one => one.Operand).OfType<MethodBase>();
 
-    /// <summary>One that is in place changes the object in the field, as when it adds to a list.</summary>
-    private readonly record struct Assignment(FieldInfo Field, MethodBase Method, bool UsesArgument, bool IsInPlace);
+    /// <summary>Nothing if the method needs an assembly that the program lacks, because it never calls that method.</summary>
+    private static T[] IfLoadable<T>(IEnumerable<T> ofMethod)
+    {
+        try
+        {
+            return [.. ofMethod];
+        }
+        catch (Exception error) when (error is ArgumentException or BadImageFormatException or IOException or TypeLoadException or MissingMemberException)
+        {
+            return [];
+        }
+    }
+
+    private enum Change
+    {
+        Sets,
+        /// <summary>A method without parameters stores a constant, or a new, empty object.</summary>
+        Resets,
+        /// <summary>The object in the field gets a value, as when a list gets an item.</summary>
+        Fills,
+    }
+
+    /// <summary>A helper is an accessor, a private method or one without parameters.</summary>
+    private readonly record struct Assignment(FieldInfo Field, MethodBase Method, bool IsInHelper, bool UsesArgument, Change Change);
 }
