@@ -135,7 +135,7 @@ fn a_source_withdraws_the_checkpoint_that_goes_bad_before_a_copy() {
     reach(sets(3, &faults), |_| RareBranch::CheckpointWithdrawn.take_count() > 0);
 }
 
-/// No message wakes a secondary whose peers are frozen, and its only timer is that of the election [HARD-399].
+/// No message wakes a secondary whose peers are frozen, and its engine only awaits the election [HARD-399].
 #[test]
 fn a_secondary_without_news_notices_its_deleted_files() {
     let faults = [
