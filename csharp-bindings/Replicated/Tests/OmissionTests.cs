@@ -33,7 +33,7 @@ static partial class OmissionTests
         await Refuses<Hidden>("Hidden.cents ", "Hidden.tip ");
         await Refuses<Fluent>("Fluent.count ", "Fluent.items ");
         await Refuses<Made<long>>(".value ");
-        await Refuses<Box<Captured>>("Captured.cents is not in the JSON, so its value would be lost. Declare a property");
+        await Refuses<Box<Captured>>("Captured.cents is not in the JSON, so its value would be lost. Let this parameter");
         string why = (await Fails(Failure.Failed, () => TestSet.StartAsync(1, () => new Function<Hidden, long>(one => one.Sum())))).Message;
         Contains("JsonIgnoreCondition.WhenWriting)]. Any other cure adds a field", why);
 
@@ -46,10 +46,21 @@ static partial class OmissionTests
     {
         await Refuses<Basket>(
             "Basket.items ", "Basket.prices ", "Basket.tags ", "Basket.steps ", "Basket.slots ", "Basket.counts ", "Basket.note ", "Basket.address ", "Basket.tip ");
-        await Refuses<Cart>("Cart.items ", "Cart.tips ", "Cart.prices ", "Cart.late ", "Cart.unique ", "Cart.sizes ", "Cart.chain is not in the JSON, so its value would be lost. Remove `readonly`");
+        await Refuses<Box<StringBuilder>>("The text of a StringBuilder ");
+        await Refuses<Cart>(
+            "Cart.lines ", "Cart.items ", "Cart.tips ", "Cart.prices ", "Cart.late ", "Cart.unique ", "Cart.sizes ", "Cart.chain is not in the JSON, so its value would be lost. Remove `readonly`");
 
         await using var set = await TestSet.StartAsync(1, () => new Function<Lookups, long>(one => one.Sum()));
         Equal(3 + 3 + 12, await set.WriteAsync(new Lookups([1, 2])));
+    }
+
+    [Test]
+    static async Task AMethodThatReflectionCannotResolveIsNotRead()
+    {
+        await using var set = await TestSet.StartAsync(1, () => new Function<Constrained<Alias>, long>(all => all.Items[0].Cents));
+        Constrained<Alias> command = new();
+        command.AddAll([new Alias { Cents = 4 }]);
+        Equal(4, await set.WriteAsync(command));
     }
 
     [Test]
@@ -261,6 +272,7 @@ static partial class OmissionTests
 
     sealed class Cart
     {
+        private readonly List<Line> lines = [];
         private readonly List<Line> tips = [];
         private readonly Dictionary<string, long> prices = [];
         private readonly List<long> unique = [];
@@ -269,11 +281,20 @@ static partial class OmissionTests
         private List<long> items = [];
         private List<long>? late;
 
+        public long Total;
+
         public long this[string name] { get => prices[name]; set => prices[name] = value; }
 
         public void Add(long item) => items.Add(item);
 
         public void Reset() => items = [];
+
+        public void Charge(long cents)
+        {
+            Line line = new() { Cents = cents };
+            Total += line.Cents;
+            lines.Add(line);
+        }
 
         public void Tip(long cents) => tips.Add(new Line { Cents = cents });
 
@@ -338,6 +359,21 @@ static partial class OmissionTests
         {
             lazy.AddRange(Items);
             return index.Sum() + lazy.Sum() + units.Sum();
+        }
+    }
+
+    sealed class Constrained<T>
+    {
+        public List<T> Items { get; init; } = [];
+
+        public void Add<TItem>(TItem item) where TItem : T => Items.Add(item);
+
+        public void AddAll<TItem>(TItem[] items) where TItem : T
+        {
+            foreach (TItem item in items)
+            {
+                Add(item);
+            }
         }
     }
 

@@ -6,6 +6,7 @@
 using System.Collections;
 using System.Reflection;
 using System.Runtime.CompilerServices;
+using System.Text;
 using System.Text.Json.Serialization;
 using System.Text.Json.Serialization.Metadata;
 using Rsl.Records;
@@ -48,6 +49,10 @@ internal static class Omissions
 
     private static IEnumerable<string> OfType(JsonTypeInfo contract)
     {
+        if (contract.Kind == JsonTypeInfoKind.Object && contract.Type == typeof(StringBuilder))
+        {
+            return ["The text of a StringBuilder is not in the JSON, so it would be lost. Use a string."];
+        }
         List<Type> own = [];
         Type? platform = contract.Type;
         for (; platform is not null && !Shape.IsOfPlatform(platform); platform = platform.BaseType)
@@ -73,7 +78,7 @@ internal static class Omissions
         return contract.Properties.FirstOrDefault(property => Is(property, member) && IsDroppedAsReadOnly(property)) switch
         {
             _ when contract.Kind != JsonTypeInfoKind.Object => $"Move it into a record beside the collection. {OnPurpose}",
-            null when IsCaptured(member) => "Declare a property for this parameter of the constructor, with [JsonIgnore] if it is left out on purpose.",
+            null when IsCaptured(member) => $"Let this parameter only initialize a public property with a setter, and use that in its place. {OnPurpose}",
             null when member is FieldInfo { IsInitOnly: true } => $"Remove `readonly`, and make it public or give it [JsonInclude]. {OnPurpose}",
             null => $"Make it public, or give it [JsonInclude]. {OnPurpose}",
             { AssociatedParameter: null } =>

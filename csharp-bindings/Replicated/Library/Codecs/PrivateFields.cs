@@ -24,8 +24,8 @@ internal static class PrivateFields
             return [];
         }
         MethodBase[] code = [.. type.GetConstructors(Shape.Declared), .. type.GetMethods(Shape.Declared | BindingFlags.Static)];
-        ILookup<int, Assignment> assignments = code.SelectMany(method => IfLoadable(AssignmentsIn(method))).ToLookup(one => one.Field.MetadataToken);
-        MethodBase[] ofJson = contract.ConstructorAttributeProvider is MethodBase constructor ? [constructor, .. IfLoadable(CallsOf(constructor))] : [];
+        ILookup<int, Assignment> assignments = code.SelectMany(method => IfReadable(AssignmentsIn(method))).ToLookup(one => one.Field.MetadataToken);
+        MethodBase[] ofJson = contract.ConstructorAttributeProvider is MethodBase constructor ? [constructor, .. IfReadable(CallsOf(constructor))] : [];
         bool readsByConstructor = contract.Properties.Any(property => property.AssociatedParameter is not null);
         bool IsRunByJson(MethodBase method) => ofJson.Any(method.HasSameMetadataDefinitionAs);
 
@@ -61,7 +61,8 @@ internal static class PrivateFields
             }
             else if (target is not null && Fills(code, operand))
             {
-                yield return new(target, method, isHelper, usesArgument, Change.Fills);
+                // A variable may hold an argument that was loaded before the previous assignment.
+                yield return new(target, method, isHelper, usesArgument || (!takesConstant && !method.IsConstructor), Change.Fills);
             }
             else if (code == OpCodes.Call && operand is ConstructorInfo { DeclaringType.IsValueType: false })
             {
@@ -82,14 +83,14 @@ internal static class PrivateFields
     private static IEnumerable<MethodBase> CallsOf(MethodBase method) =>
         Instructions.Of(method).Where(one => one.Code == OpCodes.Call).Select(one => one.Operand).OfType<MethodBase>();
 
-    /// <summary>Nothing if the method needs an assembly that the program lacks, because it never calls that method.</summary>
-    private static T[] IfLoadable<T>(IEnumerable<T> ofMethod)
+    /// <summary>Nothing if reflection cannot read the method, as when it needs an absent assembly, or calls a method with constraints.</summary>
+    private static T[] IfReadable<T>(IEnumerable<T> ofMethod)
     {
         try
         {
             return [.. ofMethod];
         }
-        catch (Exception error) when (error is ArgumentException or BadImageFormatException or IOException or TypeLoadException or MissingMemberException)
+        catch (Exception error) when (error is not OutOfMemoryException)
         {
             return [];
         }
