@@ -125,6 +125,22 @@ impl Restored {
         votes.retain(|vote| vote.decree() < newest);
         Ok(votes)
     }
+
+    /// Reads the vote of the last executed decree, for [`Restart`](crate::engine::Restart). The engine needs
+    /// it only with pipelining. Up to the checkpoint, a log may hold votes that were never chosen, so there
+    /// is none then [V7-18].
+    ///
+    /// # Errors
+    /// When the log cannot be read.
+    pub fn last_passed_vote(&self) -> Result<Option<Vote>, ReadBackError> {
+        let Recovered { accepted, executed, checkpoint, .. } = &self.recovered;
+        let is_replayed = *executed > checkpoint.map_or(Decree::ZERO, |info| info.decree);
+        if !accepted.is_linked() || !is_replayed {
+            return Ok(None);
+        }
+        let max_bytes = 0;
+        Ok(self.log.index().read_votes(*executed, max_bytes)?.pop())
+    }
 }
 
 /// A function that restarts from a directory: [`restore`], or its counterpart for another implementation of

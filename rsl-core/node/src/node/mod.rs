@@ -177,6 +177,7 @@ impl ReplicaNode {
 fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Started<J>) -> Restart {
     let mut restart = Restart::from(started.recovered.clone());
     restart.votes = mem::take(&mut started.votes);
+    restart.last_passed = started.last_passed.take();
     restart.progress = started.progress;
     restart.lacks_state = state.progress.lacks_state();
     settings.engine.stores_state = state.stored.is_on();

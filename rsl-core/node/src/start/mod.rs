@@ -125,6 +125,8 @@ pub struct Started<J> {
     pub recovered: Recovered,
     /// The accepted votes between the last executed decree and the newest vote.
     pub votes: Vec<Vote>,
+    /// The vote of the last executed decree, if the engine can use it.
+    pub last_passed: Option<Vote>,
     /// The contents of the progress file: how far the logs are known to have reached.
     pub progress: Progress,
     /// An operator has vouched for the directory.
@@ -215,6 +217,7 @@ impl Start<'_> {
 
         // Prepare the log, the journal and the other files for the running replica.
         let votes = restored.unpassed_votes()?;
+        let last_passed = restored.last_passed_vote()?;
         let progress = directory.progress().map_err(StartError::Progress)?;
         let Restored { recovered, mut log, notes, saving_refused } = restored;
         let journal = match journal {
@@ -258,6 +261,7 @@ impl Start<'_> {
             identity,
             recovered,
             votes,
+            last_passed,
             progress,
             repairs,
             resume,

@@ -70,7 +70,7 @@ impl Engine {
     /// settings [HARD-302].
     #[must_use]
     pub fn open(settings: Parameters, restart: Restart, seed: u64, now: Instant) -> Engine {
-        let Restart { recovered: mut disk, votes, progress, lacks_state } = restart;
+        let Restart { recovered: mut disk, votes, last_passed, progress, lacks_state } = restart;
         // A separate generator draws the id of this run, which has 56 bits and is never 0.
         let run = (Prng::new(!seed).next_u64() >> 8).max(1);
         let admission = Admission::recover(&mut disk, run, now);
@@ -132,6 +132,10 @@ impl Engine {
             },
         };
         engine.window.restore_unpassed(&engine.cx, votes);
+        if let Some(vote) = last_passed {
+            assert!(vote.decree() == engine.cx.passed, "the last passed vote is the last executed one");
+            engine.window.note_passed(&vote);
+        }
         engine.admission.note_recorded_progress(progress);
         engine
     }

@@ -14,6 +14,9 @@ pub struct Restart {
     pub recovered: Recovered,
     /// The accepted votes between the last executed decree and the newest vote.
     pub votes: Vec<Vote>,
+    /// The vote of the last executed decree, if the start has replayed it. The engine recognizes a
+    /// re-proposal of that decree by it [V7-18].
+    pub last_passed: Option<Vote>,
     /// How far the log once reached, according to the progress file.
     pub progress: Progress,
     /// True if the application's state must first be copied from another member. The state counts as missing
@@ -23,7 +26,13 @@ pub struct Restart {
 
 impl From<Recovered> for Restart {
     fn from(recovered: Recovered) -> Restart {
-        Restart { recovered, votes: Vec::new(), progress: Progress::default(), lacks_state: false }
+        Restart {
+            recovered,
+            votes: Vec::new(),
+            last_passed: None,
+            progress: Progress::default(),
+            lacks_state: false,
+        }
     }
 }
 

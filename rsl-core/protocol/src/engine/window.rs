@@ -52,7 +52,7 @@ pub(super) struct LogWindow {
     unpassed: VecDeque<Vote>,
     /// The position of the last re-proposal that was logged for an already committed decree.
     relogged: Option<Position>,
-    /// The last vote that was committed since this replica started. Set only if that vote is pipelined.
+    /// The last committed vote. Set only if it is pipelined, and no loaded checkpoint covers it.
     last_passed: Option<Vote>,
 }
 

@@ -40,6 +40,20 @@ fn only_what_has_passed_is_executed() {
     assert_eq!(started(&disk), (vec![1, 2, 3], vec![4, 5], 6));
 }
 
+/// [V7-18]
+#[test]
+fn a_start_knows_the_last_passed_vote_if_it_has_replayed_it() {
+    let disk = disk();
+    let records = chain();
+    put_log(&disk, 0, &records);
+    let last_passed = || start(&disk).0.unwrap().last_passed_vote().unwrap().map(Record::Vote);
+    assert_eq!(last_passed().as_ref(), Some(&records[3]));
+
+    let Record::Vote(next) = records[4].clone() else { unreachable!() };
+    save(&open(&disk), new_checkpoint(3, next, ballot(1)), b"state").unwrap();
+    assert_eq!(last_passed(), None);
+}
+
 /// A later primary has proposed decree 5 again, and then others. It may also continue in another file.
 #[test]
 fn later_votes_replace_earlier_ones() {

@@ -17,7 +17,7 @@ use crate::engine::window::{Newest, Place};
 use crate::engine::{
     AbortReason, Answer, AppendSeq, Apply, BootstrapResult, ChangeToken, Command, ConnectionId, Destination,
     Direction, Effect, Engine, Event, FetchId, FetchKind, FetchOutcome, LogFileInfo, Origin, Outbox, Output,
-    Parameters, PeerLink, Prng, Question, Recovered, Report, Request, RequestToken, StopReason,
+    Parameters, PeerLink, Prng, Question, Recovered, Report, Request, RequestToken, Restart, StopReason,
 };
 use crate::format::Record;
 use crate::types::{
@@ -147,7 +147,7 @@ pub(super) struct TestReplica {
 }
 
 impl TestReplica {
-    pub(super) fn new(settings: Parameters, disk: Recovered, seed: u64) -> TestReplica {
+    pub(super) fn new(settings: Parameters, disk: impl Into<Restart>, seed: u64) -> TestReplica {
         let now = Instant(1_000_000_000);
         let me = settings.member.as_number().unwrap();
         let engine = Engine::open(settings, disk.into(), seed, now);

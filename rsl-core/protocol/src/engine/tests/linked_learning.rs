@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use super::harness::{TestReplica, at, ballot, header, status_response, vote};
+use super::harness::{
+    TestReplica, at, ballot, configuration, header, recovered, settings, status_response, vote,
+};
 use crate::engine::window::Newest;
-use crate::engine::{Effect, Event, FetchOutcome, Role};
+use crate::engine::{Effect, Event, FetchOutcome, Recovered, Restart, Role};
 use crate::format::Record;
 use crate::types::{Decree, Position};
 use crate::wire::{Header, Link, LogRange, Message, Vote, VoteContent};
@@ -80,18 +82,26 @@ fn the_first_linked_vote_may_name_a_missing_reproposal() {
 fn the_reproposal_of_a_passed_decree_is_learned() {
     let [six, again] = [3, 4].map(|number| linked(at(6, number, 2), &five(), 5));
     let seven = linked(at(7, 3, 2), &six, 6);
-    let mut replica = secondary(&[&six, &seven]);
-    replica.command(crate::engine::Command::AttemptPromotion);
-    let Message::StatusResponse(mut answer) = status_response(again.position(), seven.position(), 2, 0)
-    else {
-        unreachable!()
-    };
-    answer.header = replica.engine.cx.with_newest(answer.header, &Newest::of(&again));
-    replica.receive(2, Message::StatusResponse(answer));
-    let Some(Effect::Fetch { fetch, request, .. }) = replica.fetches.pop_front() else { panic!("it learns") };
-    assert_eq!(request.header().decree, Decree(6));
-    replica.give(vec![Event::Fetched { fetch, records: vec![Record::Vote(again.clone())] }]);
-    assert_eq!(replica.engine.cx.accepted.position(), again.position());
+    let mut running = secondary(&[&six, &seven]);
+    running.command(crate::engine::Command::AttemptPromotion);
+    let disk = recovered(&configuration([1, 2, 3]), seven.position(), seven.ballot());
+    let restart = Restart { last_passed: Some(six), ..Recovered { accepted: seven.clone(), ..disk }.into() };
+    let restarted = TestReplica::new(settings(1), restart, 1);
+
+    for mut replica in [running, restarted] {
+        let Message::StatusResponse(mut answer) = status_response(again.position(), seven.position(), 2, 0)
+        else {
+            unreachable!()
+        };
+        answer.header = replica.engine.cx.with_newest(answer.header, &Newest::of(&again));
+        replica.receive(2, Message::StatusResponse(answer));
+        let Some(Effect::Fetch { fetch, request, .. }) = replica.fetches.pop_front() else {
+            panic!("it learns")
+        };
+        assert_eq!(request.header().decree, Decree(6));
+        replica.give(vec![Event::Fetched { fetch, records: vec![Record::Vote(again.clone())] }]);
+        assert_eq!(replica.engine.cx.accepted.position(), again.position());
+    }
 }
 
 /// The others serve only what their disks have, and the votes in flight come to no member twice [PROTO-79].
