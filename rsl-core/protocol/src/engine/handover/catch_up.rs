@@ -63,7 +63,11 @@ impl CatchUp {
         let Some(executed) = response.executed else { return false };
         // The round is measured between the departures of two heartbeats, so distance does not lengthen it.
         let is_short = response.at.since(self.round_began_at) <= SHORT_ROUND;
-        let newly_applied = self.executed.map_or(0, |before| executed.0.saturating_sub(before.0));
+        // Empty votes come however much the writes are slowed, so they are no progress. Otherwise the writes
+        // would wait for ever for a successor that is slower than they are.
+        let empty_votes = self.empty_votes.extract_if(.., |decree| *decree <= executed).count() as u64;
+        let advance = self.executed.map_or(0, |before| executed.0.saturating_sub(before.0));
+        let newly_applied = advance.saturating_sub(empty_votes);
         self.executed = self.executed.max(Some(executed));
 
         // One decree may take long. The successor does not count as hung while this primary is no faster.
@@ -76,9 +80,8 @@ impl CatchUp {
             }
         }
 
-        let applied_empty_votes = self.empty_votes.extract_if(.., |decree| *decree <= executed).count();
         if let Some(throttle) = &mut self.throttle {
-            throttle.earn(newly_applied.saturating_sub(applied_empty_votes as u64));
+            throttle.earn(newly_applied);
         }
         if executed < self.round_target {
             return false;

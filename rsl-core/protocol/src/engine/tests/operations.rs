@@ -292,6 +292,32 @@ fn writes_continue_while_a_successor_catches_up_or_hangs() {
     }
 }
 
+/// The idle primary proposes two empty votes a second, and the successor applies one decree a second. So it
+/// can never catch up, and its backlog soon has no vote that would earn credit for a write [V7-57].
+#[test]
+fn writes_do_not_wait_for_a_successor_that_is_slower_than_the_empty_votes() {
+    let mut cluster = Cluster::new(3, |_, settings| settings.heartbeat_interval = SECOND / 2);
+    cluster.run_until(60 * SECOND, |cluster| cluster.primary().is_some());
+    cluster.run(5 * SECOND);
+    let primary = cluster.primary().unwrap();
+    let successor = primary % 3 + 1;
+    cluster.replicas.get_mut(&successor).unwrap().hold_execution = true;
+    cluster.run(2 * SECOND);
+    let mut answered = Vec::new();
+    for token in 1..=60 {
+        let replica = cluster.replicas.get_mut(&primary).unwrap();
+        replica.queued.push(Event::HandOver(id(successor)));
+        replica.replicate(token, "work");
+        answered.push(replica.ended().len());
+        let replica = cluster.replicas.get_mut(&successor).unwrap();
+        let executed = replica.engine.status().executed;
+        replica.execute(executed.0 + 1, false);
+        cluster.run(SECOND);
+    }
+    let longest_pause = answered.chunk_by(usize::eq).map(<[usize]>::len).max().unwrap();
+    assert!(longest_pause <= 4, "{answered:?}");
+}
+
 /// [HARD-323]
 #[test]
 fn timers_wait_while_a_long_message_moves() {
