@@ -183,6 +183,7 @@ impl World<'_> {
             self.restart_without_files();
             self.vouch_where_needed();
             self.finish_upgrade_where_needed();
+            self.choose_state_where_needed();
         }
         self.upgrade_where_needed();
         match self.phase {

@@ -12,9 +12,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use rsl_core_node::Order;
 use rsl_core_protocol::types::MemberSet;
 
 use crate::checks::checker::Violation;
+use crate::checks::excuses::Excuse;
 use crate::checks::soundness::voters_of;
 use crate::rng::Rng;
 use crate::world::disk::Crash;
@@ -60,6 +62,23 @@ impl World<'_> {
             if is_spoiled {
                 self.empty_store(node);
             }
+        }
+    }
+
+    /// Runs `rsl choose-state` if no majority is without that advice. This happens when a member with an
+    /// older build has objected with the digest of a spoiled store, and was then upgraded.
+    pub(crate) fn choose_state_where_needed(&mut self) {
+        let is_advised = |node: usize| {
+            let reason = self.process_at(node).and_then(|one| one.node.unready(one.clock.shows(self.now)));
+            reason.is_some_and(|reason| reason.contains("rsl choose-state"))
+        };
+        if !self.plan.service.spoils_stores() || self.has_majority(|node| !is_advised(node)) {
+            return;
+        }
+        let is_right = |node: &usize| is_advised(*node) && !self.has_spoiled_store(*node);
+        if let Some(chosen) = (0..self.nodes.len()).find(is_right) {
+            self.excuse(Excuse::UnwitnessedBuild, "liveness");
+            self.order(chosen, Order::ChooseState);
         }
     }
 

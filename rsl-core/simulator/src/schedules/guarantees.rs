@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{MOMENT, SECOND, reach, sets};
 use crate::checks::excuses::Excuse;
-use crate::plan::{Fault, Incident, Plan, Slips, Step};
+use crate::plan::{Fault, Incident, Plan, Profile, Slips, Step};
 use crate::trace::Trace;
 use crate::world::disk::Loss;
 use crate::world::service::Flaw;
@@ -64,6 +64,16 @@ fn a_restored_store_keeps_an_entry_that_the_set_replaces() {
         plan
     });
     reach(plans, |world| world.checker.excuses.contains(Excuse::StoreAhead));
+}
+
+/// One of two members objects with the digest of its spoiled store, and is then upgraded. Both now contradict
+/// that objection, and become ready only through `rsl choose-state` [V7-58].
+#[test]
+fn an_objection_outlives_the_last_member_with_the_older_build() {
+    let plan = Plan::new(27_030_935, Profile::Swarm);
+    reach((plan.seed..).take(60).map(|seed| Plan { seed, ..plan.clone() }), |world| {
+        world.phase == Phase::Done && world.checker.excuses.contains(Excuse::UnwitnessedBuild)
+    });
 }
 
 /// Only a non-voting member can move to another directory. Later a change makes it the only voter, and it
