@@ -40,6 +40,9 @@ const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
 /// A replica that has lost its identity file may not become primary for this long after startup, so that it
 /// can first hear from its set.
 const LOST_IDENTITY_DELAY: Duration = Duration::from_secs(1);
+/// The periodic checks wait this long for a message or a timer of the engine. With that, the heartbeats of a
+/// ported service need no wake-up between them.
+const MAX_CHECK_DELAY: Duration = Duration::from_millis(1250);
 /// The feature bits of a member that runs the legacy library: it announces none.
 const LEGACY_FEATURES: u64 = 0;
 /// The answers to `CanBecomePrimary`. A consent carries the primary's cookie, which is empty here.
@@ -336,12 +339,13 @@ impl Member {
         }
     }
 
-    /// Returns the time by which the event loop must run again.
-    pub(super) fn deadline(&self, cx: &Context) -> Option<Instant> {
+    /// Returns the time by which the event loop must run again. `is_idle` means that the engine has no timer.
+    pub(super) fn deadline(&self, cx: &Context, is_idle: bool) -> Option<Instant> {
+        // The engine's timer can be absent, or an election delay away. Without this deadline, the member
+        // would notice a hung application or deleted files late, or never [HARD-399].
+        let delay = if is_idle { Duration::ZERO } else { MAX_CHECK_DELAY };
         Instant::earliest([
-            // The engine's timer can be an election delay away, or absent. The member must notice a hung
-            // application or deleted files sooner [HARD-399].
-            Some(cx.absences.check_at()),
+            Some(cx.absences.check_at() + delay),
             self.links.deadline(),
             self.identity.deadline(&cx.core),
             self.wishes.deadline(),

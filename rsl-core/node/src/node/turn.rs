@@ -73,7 +73,7 @@ impl ReplicaNode {
         } else {
             Some(self.waiting_since.map_or(Instant(0), |since| since + BOOKKEEPING_DELAY))
         };
-        let of_member = self.member.deadline(&self.cx);
+        let of_member = self.member.deadline(&self.cx, self.core_due_at.is_none());
         Instant::earliest([of_events, self.core_due_at, self.dispatcher.batch_delay.deadline(), of_member])
     }
 
