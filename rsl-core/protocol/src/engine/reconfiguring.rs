@@ -234,6 +234,9 @@ impl Engine {
         // Prefer the sender's log. A replica without a configuration (number 0) needs a checkpoint.
         let can_use_log = has_configuration && join.log.min_decree_in_log <= first_needed;
         if can_use_log && self.prefers_log_of_inviter(join) {
+            // The fetch would end at the first cached vote. But the primary that sent it adds no more, so
+            // each gap in the cache would cost the wait for another invitation [XFER-15].
+            self.acceptor.drop_cached_votes();
             self.start_learning(source);
         } else if join.log.checkpointed_decree >= first_needed {
             self.copy_state(source);

@@ -101,10 +101,15 @@ impl SilentSources {
 
     /// Whether to ignore an invitation (Join message) from `member`, which would start another fetch from it.
     /// The other members get a chance to invite this replica first, or to finish their election. That wait is
-    /// short, because `member` may be the only one that invites it.
+    /// short, because `member` may be the only one that invites it. It repeats for each avoided source of a
+    /// better rank, so that the quickest inviter does not get every turn.
     pub(super) fn ignores_invitation_from(&self, cx: &Context, member: MemberId) -> bool {
         let wait_for_others = 2 * cx.election_delay.max(cx.settings.join_messages_interval);
-        let is_recent = self.added_at.is_some_and(|at| cx.now.since(at) < wait_for_others);
+        let better = self.queue.iter().take_while(|source| source.member != member);
+        let wait = better
+            .filter(|source| cx.now < source.avoided_until)
+            .fold(wait_for_others, |wait, _| wait + wait_for_others);
+        let is_recent = self.added_at.is_some_and(|at| cx.now.since(at) < wait);
         is_recent && self.avoids(cx, member)
     }
 

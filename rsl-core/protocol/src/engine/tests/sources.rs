@@ -150,6 +150,33 @@ fn an_inviter_that_went_silent_hides_no_other() {
     assert!(invite(&mut replica, 2).is_some(), "it may be the only inviter");
 }
 
+/// Otherwise a member with a hung disk costs one timeout after another, as long as it is the first to invite
+/// [XFER-53].
+#[test]
+fn the_inviter_with_the_oldest_silence_is_heard_first() {
+    let mut replica = behind(false);
+    for member in [2, 3] {
+        let (id, ..) = invite(&mut replica, member).unwrap();
+        replica.give(vec![Event::SourceSilent(id), ended(id)]);
+    }
+    let Parameters { election_delay, .. } = settings(1);
+    replica.wait(9 * election_delay / 4);
+    assert_eq!(invite(&mut replica, 3), None);
+    assert_eq!(invite(&mut replica, 2).unwrap().1, 2);
+}
+
+/// Otherwise each gap between these votes costs the wait for another invitation [XFER-15].
+#[test]
+fn votes_of_the_old_primary_do_not_end_the_fetch_from_an_inviter() {
+    let mut replica = behind(false);
+    for decree in [8, 12] {
+        replica.receive(2, Message::Vote(vote(at(decree, 2, 2), 2, "x")));
+    }
+    let (id, ..) = invite(&mut replica, 3).unwrap();
+    replica.give(vec![votes(id, 20)]);
+    assert_eq!(replica.engine.status().accepted, at(20, 2, 2));
+}
+
 /// [XFER-53]
 #[test]
 fn a_source_of_a_checkpoint_that_went_silent_goes_last() {
