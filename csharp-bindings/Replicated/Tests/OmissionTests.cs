@@ -55,6 +55,20 @@ static partial class OmissionTests
     }
 
     [Test]
+    static async Task ACacheThatALookupFillsIsNoValue()
+    {
+        await using var set = await TestSet.StartAsync(1, () => new Function<Indexed, long>(one => one.Find(5) + (one.Has(7) ? 10 : 0)));
+        Equal(1 + 10, await set.WriteAsync(new Indexed { Items = [7, 5] }));
+    }
+
+    [Test]
+    static async Task WhatIsLeftOutOnPurposeMayHaveAnyType()
+    {
+        await using var set = await TestSet.StartAsync(1, () => new Function<Traced, long>(one => one.Cents));
+        Equal(4, await set.WriteAsync(new Traced(4, new StringBuilder("local"))));
+    }
+
+    [Test]
     static async Task AMethodThatReflectionCannotResolveIsNotRead()
     {
         await using var set = await TestSet.StartAsync(1, () => new Function<Constrained<Alias>, long>(all => all.Items[0].Cents));
@@ -360,6 +374,42 @@ static partial class OmissionTests
             lazy.AddRange(Items);
             return index.Sum() + lazy.Sum() + units.Sum();
         }
+    }
+
+    sealed class Indexed
+    {
+        private readonly HashSet<long> known = [];
+        private Dictionary<long, int>? places;
+
+        public List<long> Items { get; init; } = [];
+
+        public int Find(long wanted)
+        {
+            if (places is null)
+            {
+                places = [];
+                foreach (long item in Items)
+                {
+                    places[item] = places.Count;
+                }
+            }
+            return places[wanted];
+        }
+
+        public bool Has(long wanted)
+        {
+            known.UnionWith(Items);
+            return known.Contains(wanted);
+        }
+    }
+
+    sealed record Traced(long Cents, [property: JsonIgnore] StringBuilder? Trace = null)
+    {
+        [JsonIgnore(Condition = JsonIgnoreCondition.WhenWriting)]
+        public StringBuilder Notes { get; set; } = new();
+
+        [JsonIgnore(Condition = JsonIgnoreCondition.WhenWriting)]
+        public Hidden? Part { get; set; }
     }
 
     sealed class Constrained<T>

@@ -9,8 +9,8 @@ internal static class Contracts
 {
     /// <summary>Gives the contract of a type and of each of its parts once. What a converter reads is no part.</summary>
     /// <param name="whole">The contract of the type.</param>
-    /// <param name="isPart">Chooses further properties, which the serializer does not read.</param>
-    internal static IEnumerable<JsonTypeInfo> Within(JsonTypeInfo whole, Func<JsonPropertyInfo, bool>? isPart = null)
+    /// <param name="isPart">Chooses the properties of each contract that count as its parts.</param>
+    internal static IEnumerable<JsonTypeInfo> Within(JsonTypeInfo whole, Func<JsonTypeInfo, JsonPropertyInfo, bool> isPart)
     {
         HashSet<Type> seen = [];
         IEnumerable<JsonTypeInfo> Visit(Type type) =>
@@ -26,10 +26,10 @@ internal static class Contracts
         || (property.ObjectCreationHandling ?? contract.PreferredPropertyObjectCreationHandling ?? contract.Options.PreferredObjectCreationHandling)
             == JsonObjectCreationHandling.Populate;
 
-    private static IEnumerable<Type> PartsOf(JsonTypeInfo contract, Func<JsonPropertyInfo, bool>? isPart) =>
+    private static IEnumerable<Type> PartsOf(JsonTypeInfo contract, Func<JsonTypeInfo, JsonPropertyInfo, bool> isPart) =>
     [
         .. contract.ElementType is Type item ? [item] : Type.EmptyTypes,
         .. contract.PolymorphismOptions?.DerivedTypes.Select(variant => variant.DerivedType) ?? [],
-        .. contract.Properties.Where(one => one.CustomConverter is null && (IsRead(contract, one) || isPart?.Invoke(one) == true)).Select(one => one.PropertyType),
+        .. contract.Properties.Where(one => one.CustomConverter is null && isPart(contract, one)).Select(one => one.PropertyType),
     ];
 }

@@ -30,7 +30,7 @@ internal static class Omissions
         List<string> found = [];
         try
         {
-            foreach (JsonTypeInfo contract in whole is null ? [] : Contracts.Within(whole, HoldsValue))
+            foreach (JsonTypeInfo contract in whole is null ? [] : Contracts.Within(whole, IsPart))
             {
                 found.AddRange(OfType(contract));
             }
@@ -42,10 +42,13 @@ internal static class Omissions
         return found;
     }
 
+    /// <summary>A marked property is left out on purpose, with all that is in it.</summary>
+    private static bool IsPart(JsonTypeInfo contract, JsonPropertyInfo property) =>
+        !IsMarked(property.AttributeProvider as MemberInfo) && (Contracts.IsRead(contract, property) || HoldsValue(property));
+
     /// <summary>A program can change the object in a property that has no setter.</summary>
     private static bool HoldsValue(JsonPropertyInfo property) =>
-        property is { Get: not null, AttributeProvider: MemberInfo source } && !IsMarked(source)
-        && (source is not PropertyInfo accessors || IsAutomatic(accessors));
+        property is { Get: not null, AttributeProvider: MemberInfo source } && (source is not PropertyInfo accessors || IsAutomatic(accessors));
 
     private static IEnumerable<string> OfType(JsonTypeInfo contract)
     {

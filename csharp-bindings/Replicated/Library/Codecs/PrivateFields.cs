@@ -52,6 +52,7 @@ internal static class PrivateFields
         // The JSON never uses an indexer, whose setter has more parameters than that of a property.
         bool isHelper = parameters == 0 || (method.IsSpecialName && parameters == 1) || method is { IsPrivate: true, IsStatic: false };
         bool usesArgument = false;
+        bool hasLoadedArgument = false;
         foreach ((OpCode code, MemberInfo? operand, FieldInfo? target, bool takesConstant) in Instructions.Of(method))
         {
             if (code == OpCodes.Stfld && operand is FieldInfo field && field.DeclaringType == method.DeclaringType)
@@ -62,13 +63,15 @@ internal static class PrivateFields
             else if (target is not null && Fills(code, operand))
             {
                 // A variable may hold an argument that was loaded before the previous assignment.
-                yield return new(target, method, isHelper, usesArgument || (!takesConstant && !method.IsConstructor), Change.Fills);
+                bool mayTakeEarlierArgument = hasLoadedArgument && !takesConstant && !method.IsConstructor;
+                yield return new(target, method, isHelper, usesArgument || mayTakeEarlierArgument, Change.Fills);
             }
             else if (code == OpCodes.Call && operand is ConstructorInfo { DeclaringType.IsValueType: false })
             {
                 usesArgument = false;
             }
             usesArgument |= Instructions.KindOf(code) is "ldarg" or "ldarga" && (code != OpCodes.Ldarg_0 || method.IsStatic);
+            hasLoadedArgument |= usesArgument;
         }
     }
 

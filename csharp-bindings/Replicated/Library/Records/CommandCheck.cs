@@ -31,7 +31,7 @@ internal sealed record IgnoredDefault(string Name, string Cure, (Type, string)? 
 
 internal static class CommandCheck
 {
-    internal static List<IgnoredDefault> IgnoredDefaults(JsonTypeInfo command) => [.. Contracts.Within(command).SelectMany(OfFields)];
+    internal static List<IgnoredDefault> IgnoredDefaults(JsonTypeInfo command) => [.. Contracts.Within(command, Contracts.IsRead).SelectMany(OfFields)];
 
     private static IEnumerable<IgnoredDefault> OfFields(JsonTypeInfo contract)
     {
