@@ -61,6 +61,8 @@ struct State {
     threads: usize,
     /// The number of worker threads that wait for work.
     idle: usize,
+    /// The number of worker threads that have been started, and have not looked for work yet.
+    starting: usize,
     timers: BTreeMap<Timer, Weak<Task>>,
     next_timer: u64,
     /// Whether the keeper thread runs.
@@ -182,15 +184,18 @@ impl Workers {
         let workers = Arc::clone(self);
         self.threads.start(Builder::new().name(self.name.to_owned()), move || workers.run_worker())?;
         state.threads += 1;
+        state.starting += 1;
         Ok(())
     }
 
-    /// Wakes `wanted` threads, and starts new threads if too few are idle.
+    /// Wakes `wanted` threads, and starts new threads if too few are idle or starting.
     fn add_threads(self: &Arc<Self>, state: &mut State, wanted: usize) {
         for _ in 0..wanted.min(state.idle) {
             self.work.notify_one();
         }
-        for _ in state.idle..wanted {
+        // On a busy machine, a new thread may wait long for a processor. Replacing it at each look of the
+        // keeper would add threads until the process has no memory for another.
+        for _ in state.idle + state.starting..wanted {
             if state.threads >= MAX_THREADS && self.purpose == Purpose::BlockingIo {
                 return;
             }
@@ -219,6 +224,7 @@ impl Workers {
     /// The main loop of a worker thread.
     fn run_worker(self: &Arc<Self>) {
         let mut state = self.state.lock();
+        state.starting -= 1;
         loop {
             if let Some((_, work)) = state.queue.pop_front() {
                 state.taken_at = Some(Instant::now());
@@ -420,6 +426,19 @@ mod tests {
         workers.run(Box::new(move || sender.send(()).unwrap())).unwrap();
         assert_eq!(receiver.recv_timeout(LONG), Ok(()));
         drop(hanging);
+    }
+
+    /// On a busy machine, new threads may not run before the keeper looks again. The lock stands in for that.
+    #[test]
+    fn threads_that_have_not_run_yet_count_for_the_waiting_work() {
+        const JOBS: usize = 8;
+        let workers = Workers::for_callbacks(&Arc::default(), "test", 1);
+        let mut state = workers.state.lock();
+        state.queue.extend((0..JOBS).map(|_| (Instant::now(), Work::Once(Box::new(|| ())))));
+        for _ in 0..2 * JOBS {
+            workers.add_threads_if_stalled(&mut state, SPAWN_DELAY, Instant::now());
+        }
+        assert!((1..=JOBS).contains(&state.threads), "{state:?}");
     }
 
     /// Threads for callbacks double, so they are enough after few looks of the keeper, and they have no
