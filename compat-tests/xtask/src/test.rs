@@ -1,7 +1,6 @@
 //! `cargo xtask test`: the tests and linters, and with `--rest` the other checks of CI.
 
 use std::env;
-use std::ops::Range;
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
@@ -35,9 +34,6 @@ const SIMULATIONS: [(&str, u32, &str); 9] = [
     (", with and without the limit on writes", 320, "overload"),
 ];
 
-/// The tests run one of this many seeds, and `--rest` runs the others.
-const SHARE_OF_SEEDS: u32 = 16;
-
 /// Incremental compilation lengthens a build from scratch, so the run turns it off, unless the caller has set
 /// this variable.
 const INCREMENTAL: &str = "CARGO_INCREMENTAL";
@@ -45,9 +41,9 @@ const INCREMENTAL: &str = "CARGO_INCREMENTAL";
 /// Which steps to run.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Run what CI runs after the tests: the simulator's tests, the model checks, the other seeds, and the
-    /// checks of other features, the headers for Windows, the alerts, the installation, the examples, the
-    /// manual and the containers.
+    /// Run what CI runs after the tests: the simulator with its tests, the model checks, and the checks of
+    /// other features, the headers for Windows, the alerts, the installation, the examples, the manual and
+    /// the containers.
     #[arg(long)]
     rest: bool,
     /// Run only the steps with this in their name, those of `--rest` too; may be repeated.
@@ -85,24 +81,19 @@ pub(crate) fn run(Args { rest, only }: Args) -> Result<bool> {
 }
 
 fn run_tests(steps: &mut Steps) {
-    // These steps only compute, and build outside of `target/debug`. So they can use the time in which the
-    // others wait.
-    let computing: Vec<_> = simulations(|count| 0..count / SHARE_OF_SEEDS).collect();
-    steps.beside(computing, |steps| {
-        check_sources(steps);
-        let mut programs = Vec::new();
-        steps.run("tests, built", || {
-            programs = test_programs::build()?;
-            Ok(Outcome::check(true))
-        });
-        steps.run("tests in the documentation", || {
-            steps::test_command(cargo().args(["test", "--quiet", "--doc"]).args(native::TESTED))
-        });
-        // From here on no other step needs cargo's lock of `target/debug`.
-        steps.beside(lints(), |steps| {
-            steps.run("tests", || test_programs::run(programs));
-            test_products(steps);
-        });
+    check_sources(steps);
+    let mut programs = Vec::new();
+    steps.run("tests, built", || {
+        programs = test_programs::build()?;
+        Ok(Outcome::check(true))
+    });
+    steps.run("tests in the documentation", || {
+        steps::test_command(cargo().args(["test", "--quiet", "--doc"]).args(native::TESTED))
+    });
+    // From here on no other step needs cargo's lock of `target/debug`.
+    steps.beside(lints(), |steps| {
+        steps.run("tests", || test_programs::run(programs));
+        test_products(steps);
     });
 }
 
@@ -110,11 +101,13 @@ fn run_rest(steps: &mut Steps) {
     steps.run("library for the manual", || native::build_workspace().map(|()| Outcome::check(true)));
     let unit_tests = steps::when_idle(&simulator_unit_tests());
     let programs = steps::when_idle(&simulator_test_programs());
+    // These steps only compute, and build outside of `target/debug`. So they can use the time in which the
+    // others wait.
     let mut computing = vec![
         ("unit tests of the simulator".to_owned(), unit_tests),
         ("model checks, tests of the simulator".to_owned(), programs),
     ];
-    computing.extend(simulations(|count| count / SHARE_OF_SEEDS..count));
+    computing.extend(simulations());
     steps.beside(computing, |steps| {
         steps.run("headers for Windows", windows_headers::check_usual);
         check_features(steps);
@@ -130,10 +123,10 @@ fn run_rest(steps: &mut Steps) {
     });
 }
 
-/// A step for each profile. `part` picks from its number of seeds.
-fn simulations(part: fn(u32) -> Range<u32>) -> impl Iterator<Item = (String, Command)> {
-    SIMULATIONS.into_iter().map(move |(name, count, profile)| {
-        let seeds = format!("{:?}", part(count));
+/// A step for each profile.
+fn simulations() -> impl Iterator<Item = (String, Command)> {
+    SIMULATIONS.into_iter().map(|(name, count, profile)| {
+        let seeds = format!("0..{count}");
         (format!("simulator{name}, {seeds}"), steps::when_idle(&simulator(&seeds, profile)))
     })
 }
