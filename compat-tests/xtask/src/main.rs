@@ -177,7 +177,7 @@ enum Command {
         #[arg(long)]
         record: bool,
     },
-    /// Run the tests, the linters and a few hundred seeds; installs what it needs.
+    /// Run the tests and the linters; installs what it needs.
     Test(test::Args),
     /// Run the C and C++ tests under ASAN, UBSAN and Valgrind, and the request queue under loom.
     Sanitize {

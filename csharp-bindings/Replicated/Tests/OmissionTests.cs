@@ -46,6 +46,7 @@ static partial class OmissionTests
     {
         await Refuses<Basket>(
             "Basket.items ", "Basket.prices ", "Basket.tags ", "Basket.steps ", "Basket.slots ", "Basket.counts ", "Basket.note ", "Basket.address ", "Basket.tip ");
+        await Refuses<Booking>("Booking.rows ", "Booking.seats ", "Booking.earlier ");
         await Refuses<Box<StringBuilder>>("The text of a StringBuilder ");
         await Refuses<Cart>(
             "Cart.lines ", "Cart.items ", "Cart.tips ", "Cart.prices ", "Cart.late ", "Cart.unique ", "Cart.sizes ", "Cart.chain is not in the JSON, so its value would be lost. Remove `readonly`");
@@ -66,6 +67,7 @@ static partial class OmissionTests
     {
         await using var set = await TestSet.StartAsync(1, () => new Function<Traced, long>(one => one.Cents));
         Equal(4, await set.WriteAsync(new Traced(4, new StringBuilder("local"))));
+        await Refuses<Retraced>("The text of a StringBuilder ");
     }
 
     [Test]
@@ -401,6 +403,51 @@ static partial class OmissionTests
             known.UnionWith(Items);
             return known.Contains(wanted);
         }
+    }
+
+    /// <summary>Each method fills its list before the first instruction that loads its argument.</summary>
+    sealed class Booking
+    {
+        private readonly List<string> rows = [];
+        private readonly List<int> seats = [];
+        private readonly List<long> earlier = [];
+
+        public long Price { get; set; }
+
+        public int Read(TextReader reader)
+        {
+            string? row;
+            while ((row = reader.ReadLine()) != null)
+            {
+                rows.Add(row);
+            }
+            return rows.Count;
+        }
+
+        public void Reserve(int count)
+        {
+            for (int seat = 0; seat < count; seat++)
+            {
+                seats.Add(seat);
+            }
+        }
+
+        public void Change(long price)
+        {
+            earlier.Add(Price);
+            Price = price;
+        }
+    }
+
+    class Untraced
+    {
+        [JsonIgnore]
+        public virtual StringBuilder? Trace { get; set; }
+    }
+
+    sealed class Retraced : Untraced
+    {
+        public override StringBuilder? Trace { get; set; }
     }
 
     sealed record Traced(long Cents, [property: JsonIgnore] StringBuilder? Trace = null)

@@ -11,7 +11,8 @@ namespace Rsl;
 /// <param name="Operand">The field or the method that it names.</param>
 /// <param name="Target">The field of the method's type that holds the object on which it acts, directly or as a part.</param>
 /// <param name="TakesConstant">Whether the last value that it takes comes from no argument, variable or field.</param>
-internal readonly record struct Instruction(OpCode Code, MemberInfo? Operand, FieldInfo? Target, bool TakesConstant);
+/// <param name="EndsLoop">Whether it can jump to an earlier instruction.</param>
+internal readonly record struct Instruction(OpCode Code, MemberInfo? Operand, FieldInfo? Target, bool TakesConstant, bool EndsLoop);
 
 internal static class Instructions
 {
@@ -51,7 +52,13 @@ internal static class Instructions
             (int taken, int given) = EffectOf(code, operand);
             Value[] inputs = [.. stack.Take(taken)];
             FieldInfo? target = inputs.Length == taken && operand is not (ConstructorInfo or MethodInfo { IsStatic: true }) ? inputs.LastOrDefault()?.Field : null;
-            yield return new(code, operand, target, inputs is [{ IsConstant: true }, ..]);
+            int? jump = code.OperandType switch
+            {
+                OperandType.InlineBrTarget => Number(),
+                OperandType.ShortInlineBrTarget => (sbyte)bytes[operandAt],
+                _ => null,
+            };
+            yield return new(code, operand, target, inputs is [{ IsConstant: true }, ..], EndsLoop: jump < 0);
 
             // The number of a variable is the operand, or the end of the name, as in ldloc.2.
             int Variable() => at > operandAt ? bytes[operandAt] : code.Name![^1] - '0';
@@ -64,9 +71,9 @@ internal static class Instructions
                 : GivesPart(code, operand) ? target : null;
             bool isConstant = KindOf(code) is not ("ldarg" or "ldarga" or "ldloc" or "ldloca") && inputs.All(input => input.IsConstant);
             stack = stack.RemoveRange(0, inputs.Length).InsertRange(0, Enumerable.Repeat(new Value(source, isConstant), given));
-            if (code.OperandType is OperandType.InlineBrTarget or OperandType.ShortInlineBrTarget)
+            if (jump is int distance)
             {
-                atBranchTargets[at + (code.OperandType == OperandType.InlineBrTarget ? Number() : (sbyte)bytes[operandAt])] = stack;
+                atBranchTargets[at + distance] = stack;
             }
             if (code.FlowControl is FlowControl.Branch or FlowControl.Return or FlowControl.Throw)
             {

@@ -42,13 +42,14 @@ internal static class Omissions
         return found;
     }
 
-    /// <summary>A marked property is left out on purpose, with all that is in it.</summary>
+    /// <summary>A marked property is left out on purpose, with all that is in it. The serializer heeds only the property's own mark.</summary>
     private static bool IsPart(JsonTypeInfo contract, JsonPropertyInfo property) =>
-        !IsMarked(property.AttributeProvider as MemberInfo) && (Contracts.IsRead(contract, property) || HoldsValue(property));
+        !HasMark(property.AttributeProvider as MemberInfo, inherit: false) && (Contracts.IsRead(contract, property) || HoldsValue(property));
 
     /// <summary>A program can change the object in a property that has no setter.</summary>
     private static bool HoldsValue(JsonPropertyInfo property) =>
-        property is { Get: not null, AttributeProvider: MemberInfo source } && (source is not PropertyInfo accessors || IsAutomatic(accessors));
+        property is { Get: not null, AttributeProvider: MemberInfo source } && !IsMarked(source)
+        && (source is not PropertyInfo accessors || IsAutomatic(accessors));
 
     private static IEnumerable<string> OfType(JsonTypeInfo contract)
     {
@@ -119,10 +120,12 @@ internal static class Omissions
     private static FieldInfo? BackingField(PropertyInfo property) =>
         property.DeclaringType!.GetField($"<{property.Name}{BackingSuffix}", Shape.Declared);
 
-    /// <summary>A RecordState refuses a plain [JsonIgnore] in its data, but saves a value that has the condition WhenWriting.</summary>
     private static bool IsMarked(MemberInfo? member) =>
-        member?.GetCustomAttribute<JsonIgnoreAttribute>()?.Condition is JsonIgnoreCondition.Always or JsonIgnoreCondition.WhenWriting
-        || (member is PropertyInfo property && IsMarked(BackingField(property)));
+        HasMark(member, inherit: true) || (member is PropertyInfo property && IsMarked(BackingField(property)));
+
+    /// <summary>A RecordState refuses a plain [JsonIgnore] in its data, but saves a value that has the condition WhenWriting.</summary>
+    private static bool HasMark(MemberInfo? member, bool inherit) =>
+        member?.GetCustomAttribute<JsonIgnoreAttribute>(inherit)?.Condition is JsonIgnoreCondition.Always or JsonIgnoreCondition.WhenWriting;
 
     /// <summary>Whether a property of the JSON is the member, overrides it, or is backed by it.</summary>
     private static bool Covers(JsonTypeInfo contract, JsonPropertyInfo property, MemberInfo member)

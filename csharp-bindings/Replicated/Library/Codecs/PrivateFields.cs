@@ -51,9 +51,10 @@ internal static class PrivateFields
         int parameters = method.GetParameters().Length;
         // The JSON never uses an indexer, whose setter has more parameters than that of a property.
         bool isHelper = parameters == 0 || (method.IsSpecialName && parameters == 1) || method is { IsPrivate: true, IsStatic: false };
+        Instruction[] instructions = [.. Instructions.Of(method)];
+        bool mayFillCache = IsLookup(method, instructions);
         bool usesArgument = false;
-        bool hasLoadedArgument = false;
-        foreach ((OpCode code, MemberInfo? operand, FieldInfo? target, bool takesConstant) in Instructions.Of(method))
+        foreach ((OpCode code, MemberInfo? operand, FieldInfo? target, bool takesConstant, _) in instructions)
         {
             if (code == OpCodes.Stfld && operand is FieldInfo field && field.DeclaringType == method.DeclaringType)
             {
@@ -62,18 +63,26 @@ internal static class PrivateFields
             }
             else if (target is not null && Fills(code, operand))
             {
-                // A variable may hold an argument that was loaded before the previous assignment.
-                bool mayTakeEarlierArgument = hasLoadedArgument && !takesConstant && !method.IsConstructor;
-                yield return new(target, method, isHelper, usesArgument || mayTakeEarlierArgument, Change.Fills);
+                // A variable or a field may hold an argument that was loaded elsewhere.
+                bool mayTakeArgument = !takesConstant && !method.IsConstructor && !mayFillCache;
+                yield return new(target, method, isHelper, usesArgument || mayTakeArgument, Change.Fills);
             }
             else if (code == OpCodes.Call && operand is ConstructorInfo { DeclaringType.IsValueType: false })
             {
                 usesArgument = false;
             }
-            usesArgument |= Instructions.KindOf(code) is "ldarg" or "ldarga" && (code != OpCodes.Ldarg_0 || method.IsStatic);
-            hasLoadedArgument |= usesArgument;
+            usesArgument |= LoadsArgument(method, code);
+            mayFillCache &= !usesArgument;
         }
     }
+
+    /// <summary>A lookup may fill a cache before it reads an argument. The condition of a loop stands after its body, so no loop may follow that read.</summary>
+    private static bool IsLookup(MethodBase method, Instruction[] instructions) =>
+        method is MethodInfo { ReturnType: var result } && result != typeof(void) && result != method.DeclaringType
+        && !instructions.SkipWhile(one => !LoadsArgument(method, one.Code)).Any(one => one.EndsLoop);
+
+    private static bool LoadsArgument(MethodBase method, OpCode code) =>
+        Instructions.KindOf(code) is "ldarg" or "ldarga" && (code != OpCodes.Ldarg_0 || method.IsStatic);
 
     /// <summary>Whether the instruction puts a value into its target.</summary>
     private static bool Fills(OpCode code, MemberInfo? operand) => operand is MethodInfo called
