@@ -182,6 +182,8 @@ namespace ManagedRSLib.Tests
                     primary.Type("put key" + number % 10 + " " + number);
                 }
                 Expect.Soon(() => primary.All().Contains("checkpoint"), "a checkpoint");
+                // The checkpoint can come before the last puts. A change waits for those, and a read does not.
+                primary.Ask("delete shape", "not there");
                 primary.Ask("get key9", "999");
                 Expect.True(replicas.Where(replica => replica != primary).All(replica =>
                 {
