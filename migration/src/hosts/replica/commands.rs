@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rsl_core::log;
 use rsl_core::replica::{Cookie, Grouping, Refused, Replica};
 use rsl_core::types::{Decree, MemberSet, Node};
 use rsl_tool::common::host_state::{SAVE, pad_request};
@@ -42,6 +43,8 @@ pub(super) enum Done {
 pub(super) struct Commands {
     replica: Replica,
     machine: Arc<HostMachine>,
+    /// Another thread writes the diagnostic log, so an orderly end waits for it.
+    trace: log::Writer,
     random: Mutex<Random>,
     /// The number of configuration changes requested so far.
     changes: AtomicU64,
@@ -120,8 +123,8 @@ fn ok() -> Value {
 }
 
 impl Commands {
-    pub(super) fn new(replica: Replica, machine: Arc<HostMachine>) -> Commands {
-        Commands { replica, machine, random: Mutex::default(), changes: AtomicU64::new(0) }
+    pub(super) fn new(replica: Replica, machine: Arc<HostMachine>, trace: log::Writer) -> Commands {
+        Commands { replica, machine, trace, random: Mutex::default(), changes: AtomicU64::new(0) }
     }
 
     /// Runs one command line.
@@ -129,10 +132,14 @@ impl Commands {
         let mut words = Words(line.split_ascii_whitespace());
         let command = words.0.next().unwrap_or_default();
         match command {
-            "exit" => return Done::Exit(ok(), 0),
+            "exit" => {
+                self.trace.finish();
+                return Done::Exit(ok(), 0);
+            }
             "crash" => return Done::Crash(42),
             "unload" => {
                 self.replica.unload();
+                self.trace.finish();
                 // Exit without an answer, as legacy does when it has no spawn routine [API-55].
                 return Done::Crash(0);
             }

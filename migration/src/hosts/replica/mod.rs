@@ -264,6 +264,7 @@ impl Args {
         let replica = match started {
             Ok(replica) => replica,
             Err(error) => {
+                trace.finish();
                 let title = error.title();
                 output::announce(format_args!("NOTIFY level=4 id=3 {title}: {error}"));
                 output::announce("INIT FAILED");
@@ -275,7 +276,7 @@ impl Args {
         let _ = signal_handler.send(replica.clone());
         drop(signal_handler);
         if let Some(listener) = listener {
-            let commands = Arc::new(Commands::new(replica.clone(), machine));
+            let commands = Arc::new(Commands::new(replica.clone(), machine, trace.clone()));
             control::serve(listener, commands)
                 .map_err(|error| Failure::new(OTHER_FAILURE, error.to_string()))?;
         }
