@@ -274,7 +274,7 @@ impl<'a> Replay<'a> {
             // data.
             self.mark_as_copy(directory, self.executed)?;
         }
-        self.set_aside_log_of_unusable_checkpoint()?;
+        self.set_aside_orphaned_logs()?;
         self.require_members()?;
 
         // An earlier start may have recorded lost votes that the replica has fetched since.

@@ -15,10 +15,11 @@ use crate::types::{Ballot, Decree, Position, RareBranch};
 use crate::wire::Vote;
 
 impl Replay<'_> {
-    /// Sets the newest log aside if it has no votes and directly follows an unusable checkpoint. Otherwise
-    /// the replica would treat that log as current and append earlier decrees to it. The checkpoint could
-    /// then never be used again [HARD-374] [STOR-17].
-    pub(super) fn set_aside_log_of_unusable_checkpoint(&mut self) -> Result<(), RestoreError> {
+    /// Sets the newest log aside if it has no votes, and either directly follows an unusable checkpoint or
+    /// was emptied. Otherwise the replica would treat that log as current and append earlier decrees to it.
+    /// The checkpoint could then never be used again, and a later log would need the name [HARD-374]
+    /// [STOR-17] [STOR-83].
+    pub(super) fn set_aside_orphaned_logs(&mut self) -> Result<(), RestoreError> {
         // The oldest log always stays.
         while let [_, .., newest] = &self.logs[..] {
             let name = newest.indexed.name;
@@ -26,7 +27,7 @@ impl Replay<'_> {
             let follows_gap = name > self.accepted.decree().next();
             let follows_unusable =
                 self.unusable_checkpoints.iter().any(|unusable| name.follows(unusable.decree));
-            let is_orphaned = follows_gap && follows_unusable;
+            let is_orphaned = follows_gap && (follows_unusable || newest.end.size == 0);
             if has_votes || !is_orphaned {
                 break;
             }

@@ -29,6 +29,24 @@ fn zeroes_are_not_kept() {
     assert!(!names(&disk).iter().any(|name| name.ends_with("unreachable")));
 }
 
+/// Somebody has emptied the later logs. Lower decrees in `9.log` would take the name of a future log, and
+/// stand in the wrong order at the next start [STOR-83].
+#[test]
+fn no_vote_goes_into_an_emptied_log_of_a_later_decree() {
+    for (kept, next, wanted) in [(Vec::new(), 0, 0), (votes(0..=2), 3, 3)] {
+        let disk = disk();
+        put_log(&disk, 0, &kept);
+        for emptied in [3, 9] {
+            put_log(&disk, emptied, &[]);
+        }
+        let mut writer = start(&disk).0.unwrap().log;
+        writer.append(&vote(next, 1), None).unwrap();
+        writer.flush().unwrap();
+        assert_eq!(disk.get(&log_name(wanted)).unwrap(), log(&[vote(next, 1)]));
+        assert_eq!(disk.get(&log_name(9)), None);
+    }
+}
+
 /// Checkpoint 9 was copied from another member, and only it joins the two ballots [HARD-374].
 #[test]
 fn a_refused_checkpoint_between_two_ballots_changes_no_file() {
