@@ -308,6 +308,27 @@ mod tests {
         }
     }
 
+    /// Writes without a timeout take 84 % of a link, and those of the leader 23 %. For the drawn minute, the
+    /// queue stays within the timeout.
+    #[test]
+    fn refusals_above_the_capacity_save_a_workload_that_goes_on() {
+        let seed = 32_015_939;
+        let outcome = simulate(seed, None);
+        assert_eq!((outcome.violation, outcome.counts.fitting, outcome.counts.promised), (None, 1, 0));
+
+        let mut workload = Workload::new(seed);
+        workload.lasts = Duration::from_mins(6);
+        for source in &mut workload.sources {
+            source.until = workload.lasts;
+        }
+        let [without, with] = [false, true].map(|limits_overload| {
+            let mut run = Run::new(seed, &workload, limits_overload, Trace::new(None));
+            assert_eq!(run.run(|_| false), Ok(()));
+            run.answers
+        });
+        assert!(with.failed < without.failed, "{without:?} without the limit, {with:?} with it");
+    }
+
     #[test]
     fn a_new_leader_excuses_only_the_writes_that_meet_the_change() {
         let second = Duration::from_secs(1);

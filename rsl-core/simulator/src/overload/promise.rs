@@ -4,7 +4,8 @@
 //! the limit, no write may then fail, and the slowest may take at most twice as long, plus the threshold.
 //!
 //! That is not promised *near the capacity*: the run without the limit has a write that takes longer than the
-//! threshold, so that a limit can begin, and a member that holds writes would have no room to catch up.
+//! threshold, so that a limit can begin, and a member that holds writes would have no room to catch up. No
+//! member has room *above the capacity*, where a workload fits only because it ends soon.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ const SHORT_STEP: Duration = Duration::from_millis(250);
 /// About the bytes of a vote that a request takes beside its command.
 const ENVELOPE: usize = 100;
 
-/// A member gets this share of the capacity even under a limit.
+/// Below the capacity, a member gets this share of it even under a limit.
 const SURE_SHARE: f64 = 0.25;
 /// The set is near its capacity above this share of the time in `apply`.
 const MAX_IN_APPLY: f64 = 0.8;
@@ -43,8 +44,9 @@ impl Promise {
         let (_, longest) = workload.timeouts().unwrap_or_default();
         let threshold = (longest * 2 / 3).min(MAX_THRESHOLD);
         // The load rises only when a source begins.
+        let mut rises = workload.sources.iter().map(|source| source.from);
         let is_near_capacity = without.slowest > threshold
-            && workload.sources.iter().any(|source| lacks_room(workload, source.from));
+            && rises.any(|at| exceeds_capacity(workload, at) || lacks_room(workload, at));
         (!is_near_capacity).then_some(Promise(without.slowest * 2 + threshold))
     }
 
@@ -53,12 +55,29 @@ impl Promise {
     }
 }
 
+fn active_sources(workload: &Workload, at: Duration) -> impl Iterator<Item = &Source> {
+    workload.sources.iter().filter(move |source| (source.from..source.until).contains(&at))
+}
+
+/// Whether the *steady* load, whose callers do not wait for answers, makes a queue grow without end at this
+/// time. What larger batches would save does not count, nor does a member that is slower than the others.
+fn exceeds_capacity(workload: &Workload, at: Duration) -> bool {
+    let (mut in_apply, mut on_link) = (0.0, 0.0);
+    for source in active_sources(workload, at) {
+        if let Rhythm::Every(period) = source.rhythm {
+            in_apply += (source.command.cost * source.writes).div_duration_f64(period);
+            on_link += time_on_link(workload, source).div_duration_f64(period);
+        }
+    }
+    in_apply > 1.0 || on_link > 1.0
+}
+
 /// Whether a member needs more than its sure share at this time, and the set has little to spare. Only the
-/// *steady* load counts, whose callers do not wait for answers, and the workers that await short steps.
+/// steady load counts, and the workers that await short steps.
 fn lacks_room(workload: &Workload, at: Duration) -> bool {
     let (mut in_apply, mut on_link) = (0.0, 0.0);
     let mut shares = vec![0.0; workload.members];
-    for source in workload.sources.iter().filter(|source| (source.from..source.until).contains(&at)) {
+    for source in active_sources(workload, at) {
         let step = time_in_apply(workload, source);
         match source.rhythm {
             Rhythm::Every(period) => {
@@ -112,6 +131,16 @@ mod tests {
             let without = Answers { answered: 1, failed: 0, slowest: MILLISECOND * slowest };
             let expected = promised.map(|millis| Promise(MILLISECOND * millis));
             assert_eq!(Promise::new(&workload, without), expected, "{percent} % beside {workers} workers");
+        }
+    }
+
+    #[test]
+    fn a_member_with_a_small_share_has_its_promise_up_to_the_capacity() {
+        for (percent, is_promised) in [(79, true), (81, false)] {
+            let users = |percent| Source::users(MILLISECOND * 100, MILLISECOND * percent);
+            let workload = Workload::of(vec![users(20), Source { call: Call::AtLeader, ..users(percent) }]);
+            let without = Answers { answered: 1, failed: 0, slowest: MILLISECOND * 3_000 };
+            assert_eq!(Promise::new(&workload, without).is_some(), is_promised, "beside {percent} %");
         }
     }
 }
