@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::{OPERATOR_INTERVAL, OPERATOR_TIMEOUT};
+use crate::checks::excuses::Excuse;
 use crate::plan::member;
 use crate::world::disk::Crash;
 use crate::world::process::{DIRECTORY, Process};
@@ -33,6 +34,7 @@ impl World<'_> {
         // Decide which members take part in the agreement.
         if is_agreed {
             self.restart_left_out_members();
+            self.replace_builds_that_refuse_the_state();
         } else if self.incident_state.left_out.is_empty() && self.is_agreement_overdue() {
             // The wait begins anew, whether or not members are left out now.
             self.incident_state.since = self.now;
@@ -139,6 +141,27 @@ impl World<'_> {
         }
     }
 
+    /// The first member that learns of the agreement restarts with its state, and the others may need it for
+    /// that news. If it refuses its checkpoint, the operator starts another build, as its message says.
+    fn replace_builds_that_refuse_the_state(&mut self) {
+        let lacks_state = |process: &Process| process.state.progress.lacks_state();
+        let has_no_state = self.founder_processes().all(|process| process.is_some_and(lacks_state));
+        if !self.incident_state.is_calm || !has_no_state {
+            return;
+        }
+        for node in 0..self.plan.initial {
+            let reason =
+                self.process_at(node).and_then(|process| process.node.unready(process.clock.shows(self.now)));
+            if self.nodes[node].has_refused_checkpoint
+                && reason
+                    .is_some_and(|reason| reason.contains("start a build of the service that can load it"))
+            {
+                self.excuse(Excuse::RefusedCheckpoint, "liveness");
+                self.crash(node, Crash::Kill, Duration::ZERO);
+            }
+        }
+    }
+
     /// Stops a member for a moment, and runs `rsl skip` on its directory. If the tool fails, the operator
     /// tries again in a later step.
     fn run_skip(&mut self, node: usize, position: Position, left_out: &[MemberId]) {
@@ -153,5 +176,18 @@ impl World<'_> {
     fn have_all_recovered(&self, position: Position) -> bool {
         let has_executed = |process: &Process| process.state.progress.finished() >= position.decree;
         self.are_all_working() && self.founder_processes().flatten().all(has_executed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::Profile;
+
+    #[test]
+    fn another_build_ends_the_wait_for_a_member_that_refuses_its_checkpoint_after_the_skip() {
+        let outcome = crate::simulate(33_011_450, Profile::Swarm, None);
+        assert_eq!(outcome.violation, None);
+        assert!(outcome.excuses.contains(Excuse::RefusedCheckpoint));
     }
 }
