@@ -308,10 +308,10 @@ mod tests {
         }
     }
 
-    /// Writes without a timeout take 84 % of a link, and those of the leader 23 %. For the drawn minute, the
-    /// queue stays within the timeout.
+    /// Writes without a timeout take 84 % of a link, and those with one 23 %. For the drawn minute, the queue
+    /// stays within the timeout.
     #[test]
-    fn refusals_above_the_capacity_save_a_workload_that_goes_on() {
+    fn above_the_capacity_only_refusals_keep_the_queue_from_growing() {
         let seed = 32_015_939;
         let outcome = simulate(seed, None);
         assert_eq!((outcome.violation, outcome.counts.fitting, outcome.counts.promised), (None, 1, 0));
@@ -324,9 +324,10 @@ mod tests {
         let [without, with] = [false, true].map(|limits_overload| {
             let mut run = Run::new(seed, &workload, limits_overload, Trace::new(None));
             assert_eq!(run.run(|_| false), Ok(()));
-            run.answers
+            run.answers.slowest
         });
-        assert!(with.failed < without.failed, "{without:?} without the limit, {with:?} with it");
+        let timeout = Duration::from_secs(30);
+        assert!(with <= timeout && without > timeout * 2, "{without:?} without the limit, {with:?} with it");
     }
 
     #[test]

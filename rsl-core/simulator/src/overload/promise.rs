@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use super::Answers;
-use super::workload::{Call, Rhythm, Source, Workload};
+use super::workload::{Call, Delay, Rhythm, Source, Workload};
 
 /// The threshold with the default settings, unless all timeouts are short.
 const MAX_THRESHOLD: Duration = Duration::from_secs(2);
@@ -93,7 +93,19 @@ fn lacks_room(workload: &Workload, at: Duration) -> bool {
             Rhythm::AfterAnswers(_) => {}
         }
     }
-    shares.iter().any(|share| *share > SURE_SHARE) && (in_apply > MAX_IN_APPLY || on_link > MAX_ON_LINK)
+    let has_little_to_spare =
+        |member| in_apply + recurring_pauses(workload, member) > MAX_IN_APPLY || on_link > MAX_ON_LINK;
+    (0..workload.members).any(|member| shares[member] > SURE_SHARE && has_little_to_spare(member))
+}
+
+/// The share of the time in which reads and saves keep a member from applying. A single one costs no capacity,
+/// because the member catches up afterwards.
+fn recurring_pauses(workload: &Workload, paused: usize) -> f64 {
+    let pauses = workload.delays.iter().filter_map(|(_, delay)| match *delay {
+        Delay::Read { member, lasts } | Delay::Save { member, lasts } => (member == paused).then_some(lasts),
+        Delay::Syncs(_) => None,
+    });
+    pauses.skip(1).sum::<Duration>().div_duration_f64(workload.lasts)
 }
 
 /// What the writes that a source begins at once cost the slowest member.
@@ -141,6 +153,18 @@ mod tests {
             let workload = Workload::of(vec![users(20), Source { call: Call::AtLeader, ..users(percent) }]);
             let without = Answers { answered: 1, failed: 0, slowest: MILLISECOND * 3_000 };
             assert_eq!(Promise::new(&workload, without).is_some(), is_promised, "beside {percent} %");
+        }
+    }
+
+    #[test]
+    fn only_recurring_pauses_of_the_busy_member_take_its_room() {
+        let second = MILLISECOND * 1_000;
+        for (member, saves, is_promised) in [(1, 1, true), (1, 2, false), (0, 2, true)] {
+            let save = |number| (second * 20 * number, Delay::Save { member, lasts: second * 10 });
+            let users = Source::users(MILLISECOND * 100, MILLISECOND * 70);
+            let workload = Workload { delays: (0..saves).map(save).collect(), ..Workload::of(vec![users]) };
+            let without = Answers { answered: 1, failed: 0, slowest: second * 12 };
+            assert_eq!(Promise::new(&workload, without).is_some(), is_promised, "{saves} at {member}");
         }
     }
 }
