@@ -56,6 +56,19 @@ static partial class OmissionTests
     }
 
     [Test]
+    static async Task AConstantInTheConstructorOfTheJsonHidesNoLoss()
+    {
+        await Refuses<Invoice>("Invoice.lines ", "Invoice.total ");
+        await using var set = await TestSet.StartAsync(1, () => new Function<Parcel, long>(one => one.Postage()));
+        Equal(9, await set.WriteAsync(new Parcel(2.5)));
+    }
+
+    [Test]
+    static async Task AnArgumentIsFollowedThroughVariablesAndExtensionMethods() =>
+        await Refuses<Remittance>(
+            "Remittance.cents ", "Remittance.fee ", "Remittance.first ", "Remittance.last ", "Remittance.day ", "Remittance.headers ", "Remittance.parts ");
+
+    [Test]
     static async Task ACacheThatALookupFillsIsNoValue()
     {
         await using var set = await TestSet.StartAsync(1, () => new Function<Indexed, long>(one => one.Find(5) + (one.Has(7) ? 10 : 0)));
@@ -437,6 +450,110 @@ static partial class OmissionTests
             earlier.Add(Price);
             Price = price;
         }
+    }
+
+    sealed class Invoice
+    {
+        private readonly List<long> lines;
+        private long total;
+
+        public Invoice(string id)
+        {
+            Id = id ?? throw new ArgumentNullException(nameof(id));
+            lines = [];
+            Title = id;
+            total = 0;
+        }
+
+        public string Id { get; init; }
+
+        public string Title { get; set; }
+
+        public void Add(long line)
+        {
+            lines.Add(line);
+            total += line;
+        }
+    }
+
+    /// <summary>Both constructors derive the same constants.</summary>
+    sealed class Parcel
+    {
+        private readonly object gate;
+        private readonly bool isHeavy;
+
+        [JsonConstructor]
+        public Parcel(long grams)
+        {
+            Grams = grams;
+            gate = new();
+            if (grams > 1000)
+            {
+                isHeavy = true;
+            }
+        }
+
+        public Parcel(double kilograms)
+        {
+            Grams = (long)(kilograms * 1000);
+            gate = new();
+            if (kilograms > 1)
+            {
+                isHeavy = true;
+            }
+        }
+
+        public long Grams { get; init; }
+
+        public long Postage()
+        {
+            lock (gate)
+            {
+                return isHeavy ? 9 : 4;
+            }
+        }
+    }
+
+    /// <summary>Another store lies between the load of each argument and its field.</summary>
+    sealed class Remittance
+    {
+        private readonly IDictionary<string, string> headers = new SortedList<string, string>();
+        private readonly List<long> parts = [];
+        [JsonInclude]
+        private string payee = "";
+        private long cents;
+        private long fee;
+        private string first = "";
+        private string last = "";
+        private int day;
+
+        public void Pay(string to, decimal amount)
+        {
+            long rounded = (long)(amount * 100);
+            payee = to;
+            cents = rounded;
+        }
+
+        public void Charge(string to, long more) => (payee, fee) = (to, more);
+
+        public void Name(string whole)
+        {
+            string[] words = whole.Split(' ');
+            first = words[0];
+            last = words[1];
+        }
+
+        public void Date(string text)
+        {
+            payee = int.TryParse(text, out int parsed) ? "" : "late";
+            day = parsed;
+        }
+
+        public bool Put(string name, string value) => headers.TryAdd(name, value);
+
+        public void Split(params ReadOnlySpan<long> more) => parts.AddRange(more);
+
+        public override string ToString() => $"{payee} {cents} {fee} {first} {last} {day}";
     }
 
     class Untraced

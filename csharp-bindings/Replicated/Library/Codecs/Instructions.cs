@@ -1,4 +1,4 @@
-// Reads the instructions (IL) of a method, and follows the objects in its type's fields over the evaluation stack.
+// Reads the instructions (IL) of a method, and follows its arguments and the objects in its type's fields over the evaluation stack.
 
 using System.Buffers.Binary;
 using System.Collections.Immutable;
@@ -11,8 +11,9 @@ namespace Rsl;
 /// <param name="Operand">The field or the method that it names.</param>
 /// <param name="Target">The field of the method's type that holds the object on which it acts, directly or as a part.</param>
 /// <param name="TakesConstant">Whether the last value that it takes comes from no argument, variable or field.</param>
+/// <param name="TakesArgument">Whether that value is computed from an argument, also through variables.</param>
 /// <param name="EndsLoop">Whether it can jump to an earlier instruction.</param>
-internal readonly record struct Instruction(OpCode Code, MemberInfo? Operand, FieldInfo? Target, bool TakesConstant, bool EndsLoop);
+internal readonly record struct Instruction(OpCode Code, MemberInfo? Operand, FieldInfo? Target, bool TakesConstant, bool TakesArgument, bool EndsLoop);
 
 internal static class Instructions
 {
@@ -27,6 +28,7 @@ internal static class Instructions
         ImmutableList<Value> stack = [];
         Dictionary<int, ImmutableList<Value>> atBranchTargets = [];
         Dictionary<int, FieldInfo?> variables = [];
+        HashSet<int> holdArgument = [];
         for (int at = 0; at < bytes.Length;)
         {
             if (atBranchTargets.TryGetValue(at, out ImmutableList<Value>? arriving))
@@ -51,26 +53,35 @@ internal static class Instructions
 
             (int taken, int given) = EffectOf(code, operand);
             Value[] inputs = [.. stack.Take(taken)];
-            FieldInfo? target = inputs.Length == taken && operand is not (ConstructorInfo or MethodInfo { IsStatic: true }) ? inputs.LastOrDefault()?.Field : null;
+            FieldInfo? target = inputs.Length == taken && ActsOnFirstInput(operand) ? inputs.LastOrDefault()?.Field : null;
             int? jump = code.OperandType switch
             {
                 OperandType.InlineBrTarget => Number(),
                 OperandType.ShortInlineBrTarget => (sbyte)bytes[operandAt],
                 _ => null,
             };
-            yield return new(code, operand, target, inputs is [{ IsConstant: true }, ..], EndsLoop: jump < 0);
+            yield return new(code, operand, target, inputs is [{ IsConstant: true }, ..], inputs is [{ IsFromArgument: true }, ..], EndsLoop: jump < 0);
 
             // The number of a variable is the operand, or the end of the name, as in ldloc.2.
             int Variable() => at > operandAt ? bytes[operandAt] : code.Name![^1] - '0';
+            bool isFromArgument = LoadsArgument(method, code) || inputs.Any(input => input.IsFromArgument)
+                || (KindOf(code) is "ldloc" or "ldloca" && holdArgument.Contains(Variable()));
             if (KindOf(code) == "stloc")
             {
                 variables[Variable()] = target;
+                _ = isFromArgument ? holdArgument.Add(Variable()) : holdArgument.Remove(Variable());
+            }
+            else if (isFromArgument)
+            {
+                // A call can store its other inputs in a variable whose address it gets, as with `out`.
+                holdArgument.UnionWith(inputs.Select(input => input.AddressOf).OfType<int>());
             }
             FieldInfo? source = operand is FieldInfo { IsStatic: false } field && field.DeclaringType == method.DeclaringType ? field
                 : KindOf(code) == "ldloc" ? variables.GetValueOrDefault(Variable())
                 : GivesPart(code, operand) ? target : null;
             bool isConstant = KindOf(code) is not ("ldarg" or "ldarga" or "ldloc" or "ldloca") && inputs.All(input => input.IsConstant);
-            stack = stack.RemoveRange(0, inputs.Length).InsertRange(0, Enumerable.Repeat(new Value(source, isConstant), given));
+            Value result = new(source, isConstant, isFromArgument, KindOf(code) == "ldloca" ? Variable() : null);
+            stack = stack.RemoveRange(0, inputs.Length).InsertRange(0, Enumerable.Repeat(result, given));
             if (jump is int distance)
             {
                 atBranchTargets[at + distance] = stack;
@@ -84,6 +95,13 @@ internal static class Instructions
 
     /// <summary>The name without its variant: ldloc for ldloc.s.</summary>
     internal static string KindOf(OpCode code) => code.Name!.Split('.')[0];
+
+    internal static bool LoadsArgument(MethodBase method, OpCode code) =>
+        KindOf(code) is "ldarg" or "ldarga" && (code != OpCodes.Ldarg_0 || method.IsStatic);
+
+    /// <summary>Some methods of the collections are extensions, such as TryAdd of an IDictionary.</summary>
+    private static bool ActsOnFirstInput(MemberInfo? operand) =>
+        operand is not (ConstructorInfo or MethodInfo { IsStatic: true }) || operand.DeclaringType == typeof(CollectionExtensions);
 
     /// <summary>How many values the instruction takes from the stack, and how many it puts there. A return or an indirect call takes all.</summary>
     private static (int Taken, int Given) EffectOf(OpCode code, MemberInfo? operand)
@@ -108,10 +126,11 @@ internal static class Instructions
         ? called.Name.StartsWith("get_", StringComparison.Ordinal)
         : KindOf(code) is "dup" or "castclass" or "ldfld" or "ldflda" or "ldelem" or "ldelema";
 
-    /// <summary>A value on the stack, with the field from which it comes.</summary>
-    private sealed record Value(FieldInfo? Field, bool IsConstant)
+    /// <summary>A value on the stack, with the field from which it comes, or the variable to which it points.</summary>
+    private sealed record Value(FieldInfo? Field, bool IsConstant, bool IsFromArgument, int? AddressOf)
     {
         /// <summary>The value at a place where two paths meet.</summary>
-        internal Value Or(Value? other) => other is null ? this : new(Field ?? other.Field, IsConstant && other.IsConstant);
+        internal Value Or(Value? other) => other is null ? this
+            : new(Field ?? other.Field, IsConstant && other.IsConstant, IsFromArgument || other.IsFromArgument, AddressOf ?? other.AddressOf);
     }
 }

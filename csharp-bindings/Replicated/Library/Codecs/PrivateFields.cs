@@ -36,12 +36,15 @@ internal static class PrivateFields
         // The constructor of a base, or a private one that another calls, may only ever get a constant.
         bool IsFromCaller(Assignment one) =>
             one.UsesArgument && (!one.Method.IsConstructor || (type == contract.Type && !(one.Method.IsPrivate && IsRunByJson(one.Method))));
+        // A constant in the JSON's constructor, such as a flag or an empty list, stands only for a constant in another one.
+        bool IsLost(IEnumerable<Assignment> ofField) => ofField.Where(IsFromCaller)
+            .Any(given => !ofField.Where(MayDerive).Any(derived => derived.Change != Change.Resets || given.Change == Change.Resets));
 
-        return type.GetFields(Shape.Declared).Where(field => field.IsPrivate && !field.IsDefined(typeof(NonSerializedAttribute))
-            && assignments[field.MetadataToken].Any(IsFromCaller) && !assignments[field.MetadataToken].Any(MayDerive));
+        return type.GetFields(Shape.Declared)
+            .Where(field => field.IsPrivate && !field.IsDefined(typeof(NonSerializedAttribute)) && IsLost(assignments[field.MetadataToken]));
     }
 
-    /// <summary>An assignment uses an argument if one is loaded after the previous assignment, or the call of a base's constructor.</summary>
+    /// <summary>An assignment uses an argument if it stores one, or one is loaded after the previous assignment, or the call of a base's constructor.</summary>
     private static IEnumerable<Assignment> AssignmentsIn(MethodBase method)
     {
         if (method.IsDefined(typeof(CompilerGeneratedAttribute)))
@@ -54,24 +57,25 @@ internal static class PrivateFields
         Instruction[] instructions = [.. Instructions.Of(method)];
         bool mayFillCache = IsLookup(method, instructions);
         bool usesArgument = false;
-        foreach ((OpCode code, MemberInfo? operand, FieldInfo? target, bool takesConstant, _) in instructions)
+        foreach ((OpCode code, MemberInfo? operand, FieldInfo? target, bool takesConstant, bool takesArgument, _) in instructions)
         {
             if (code == OpCodes.Stfld && operand is FieldInfo field && field.DeclaringType == method.DeclaringType)
             {
-                yield return new(field, method, isHelper, usesArgument, takesConstant && parameters == 0 ? Change.Resets : Change.Sets);
+                bool resets = takesConstant && (parameters == 0 || method.IsConstructor);
+                yield return new(field, method, isHelper, usesArgument || takesArgument, resets ? Change.Resets : Change.Sets);
                 usesArgument = false;
             }
             else if (target is not null && Fills(code, operand))
             {
                 // A variable or a field may hold an argument that was loaded elsewhere.
                 bool mayTakeArgument = !takesConstant && !method.IsConstructor && !mayFillCache;
-                yield return new(target, method, isHelper, usesArgument || mayTakeArgument, Change.Fills);
+                yield return new(target, method, isHelper, usesArgument || takesArgument || mayTakeArgument, Change.Fills);
             }
             else if (code == OpCodes.Call && operand is ConstructorInfo { DeclaringType.IsValueType: false })
             {
                 usesArgument = false;
             }
-            usesArgument |= LoadsArgument(method, code);
+            usesArgument |= Instructions.LoadsArgument(method, code);
             mayFillCache &= !usesArgument;
         }
     }
@@ -79,10 +83,7 @@ internal static class PrivateFields
     /// <summary>A lookup may fill a cache before it reads an argument. The condition of a loop stands after its body, so no loop may follow that read.</summary>
     private static bool IsLookup(MethodBase method, Instruction[] instructions) =>
         method is MethodInfo { ReturnType: var result } && result != typeof(void) && result != method.DeclaringType
-        && !instructions.SkipWhile(one => !LoadsArgument(method, one.Code)).Any(one => one.EndsLoop);
-
-    private static bool LoadsArgument(MethodBase method, OpCode code) =>
-        Instructions.KindOf(code) is "ldarg" or "ldarga" && (code != OpCodes.Ldarg_0 || method.IsStatic);
+        && !instructions.SkipWhile(one => !Instructions.LoadsArgument(method, one.Code)).Any(one => one.EndsLoop);
 
     /// <summary>Whether the instruction puts a value into its target.</summary>
     private static bool Fills(OpCode code, MemberInfo? operand) => operand is MethodInfo called
@@ -111,7 +112,7 @@ internal static class PrivateFields
     private enum Change
     {
         Sets,
-        /// <summary>A method without parameters stores a constant, or a new, empty object.</summary>
+        /// <summary>A constructor, or a method without parameters, stores a constant, or a new, empty object.</summary>
         Resets,
         /// <summary>The object in the field gets a value, as when a list gets an item.</summary>
         Fills,
