@@ -64,6 +64,16 @@ static partial class OmissionTests
     }
 
     [Test]
+    static async Task AConstructorRestoresOnlyWhatAMethodHasAlsoPutIntoTheJson()
+    {
+        await Refuses<Deposits>("Deposits.balance ", "Deposits.notes ", "Deposits.earlier ");
+        await using var set = await TestSet.StartAsync(1, () => new Function<Summed, long>(one => one.Sum()));
+        Summed summed = new([4]);
+        summed.Add(5);
+        Equal(9, await set.WriteAsync(summed));
+    }
+
+    [Test]
     static async Task AnArgumentIsFollowedThroughVariablesAndExtensionMethods() =>
         await Refuses<Remittance>(
             "Remittance.cents ", "Remittance.fee ", "Remittance.first ", "Remittance.last ", "Remittance.day ", "Remittance.headers ", "Remittance.parts ");
@@ -514,6 +524,46 @@ static partial class OmissionTests
         }
     }
 
+    sealed class Deposits
+    {
+        private readonly IDictionary<string, string> notes = new SortedList<string, string>();
+        private readonly List<long> earlier;
+        private long balance;
+
+        public Deposits(long opening)
+        {
+            (Opening, balance, earlier) = (opening, opening, []);
+            notes.TryAdd("kind", "savings");
+        }
+
+        public long Opening { get; init; }
+
+        public void Deposit(long cents)
+        {
+            earlier.Add(balance - Opening);
+            balance += cents;
+        }
+
+        public bool Note(string name, string text) => notes.TryAdd(name, text);
+    }
+
+    sealed class Summed
+    {
+        private long sum;
+
+        public Summed(List<long> items) => (Items, sum) = (items, items.Sum());
+
+        public List<long> Items { get; }
+
+        public void Add(long item)
+        {
+            Items.Add(item);
+            sum += item;
+        }
+
+        public long Sum() => sum;
+    }
+
     /// <summary>Another store lies between the load of each argument and its field.</summary>
     sealed class Remittance
     {
@@ -530,6 +580,10 @@ static partial class OmissionTests
         public void Pay(string to, decimal amount)
         {
             long rounded = (long)(amount * 100);
+            if (rounded < 0)
+            {
+                rounded = 0;
+            }
             payee = to;
             cents = rounded;
         }

@@ -69,18 +69,17 @@ internal static class Instructions
             if (KindOf(code) == "stloc")
             {
                 variables[Variable()] = target;
-                _ = isFromArgument ? holdArgument.Add(Variable()) : holdArgument.Remove(Variable());
             }
-            else if (isFromArgument)
+            if (isFromArgument)
             {
-                // A call can store its other inputs in a variable whose address it gets, as with `out`.
-                holdArgument.UnionWith(inputs.Select(input => input.AddressOf).OfType<int>());
+                // A call can put an input into a variable that it gets, as with `out` or Add. A later store may be on another path.
+                holdArgument.UnionWith(KindOf(code) == "stloc" ? [Variable()] : inputs.Select(input => input.Variable).OfType<int>());
             }
             FieldInfo? source = operand is FieldInfo { IsStatic: false } field && field.DeclaringType == method.DeclaringType ? field
                 : KindOf(code) == "ldloc" ? variables.GetValueOrDefault(Variable())
                 : GivesPart(code, operand) ? target : null;
             bool isConstant = KindOf(code) is not ("ldarg" or "ldarga" or "ldloc" or "ldloca") && inputs.All(input => input.IsConstant);
-            Value result = new(source, isConstant, isFromArgument, KindOf(code) == "ldloca" ? Variable() : null);
+            Value result = new(source, isConstant, isFromArgument, KindOf(code) is "ldloc" or "ldloca" ? Variable() : null);
             stack = stack.RemoveRange(0, inputs.Length).InsertRange(0, Enumerable.Repeat(result, given));
             if (jump is int distance)
             {
@@ -126,11 +125,11 @@ internal static class Instructions
         ? called.Name.StartsWith("get_", StringComparison.Ordinal)
         : KindOf(code) is "dup" or "castclass" or "ldfld" or "ldflda" or "ldelem" or "ldelema";
 
-    /// <summary>A value on the stack, with the field from which it comes, or the variable to which it points.</summary>
-    private sealed record Value(FieldInfo? Field, bool IsConstant, bool IsFromArgument, int? AddressOf)
+    /// <summary>A value on the stack, with the field or the variable from which it comes.</summary>
+    private sealed record Value(FieldInfo? Field, bool IsConstant, bool IsFromArgument, int? Variable)
     {
         /// <summary>The value at a place where two paths meet.</summary>
         internal Value Or(Value? other) => other is null ? this
-            : new(Field ?? other.Field, IsConstant && other.IsConstant, IsFromArgument || other.IsFromArgument, AddressOf ?? other.AddressOf);
+            : new(Field ?? other.Field, IsConstant && other.IsConstant, IsFromArgument || other.IsFromArgument, Variable ?? other.Variable);
     }
 }

@@ -37,11 +37,31 @@ internal static class PrivateFields
         bool IsFromCaller(Assignment one) =>
             one.UsesArgument && (!one.Method.IsConstructor || (type == contract.Type && !(one.Method.IsPrivate && IsRunByJson(one.Method))));
         // A constant in the JSON's constructor, such as a flag or an empty list, stands only for a constant in another one.
-        bool IsLost(IEnumerable<Assignment> ofField) => ofField.Where(IsFromCaller)
-            .Any(given => !ofField.Where(MayDerive).Any(derived => derived.Change != Change.Resets || given.Change == Change.Resets));
+        // No constructor can repeat what a method has done without a trace in the JSON.
+        bool Restores(Assignment derived, Assignment given) => (derived.Change != Change.Resets || given.Change == Change.Resets)
+            && (!derived.Method.IsConstructor || given.Method.IsConstructor || MayChangeJson(contract, given.Method));
+        bool IsLost(IEnumerable<Assignment> ofField) =>
+            ofField.Where(IsFromCaller).Any(given => !ofField.Where(MayDerive).Any(derived => Restores(derived, given)));
 
         return type.GetFields(Shape.Declared)
             .Where(field => field.IsPrivate && !field.IsDefined(typeof(NonSerializedAttribute)) && IsLost(assignments[field.MetadataToken]));
+    }
+
+    /// <summary>Whether the method uses more of its object than the private fields that the JSON lacks, and reads of plain values.</summary>
+    private static bool MayChangeJson(JsonTypeInfo contract, MethodBase method)
+    {
+        static bool IsPlain(Type type) => type.IsValueType || type == typeof(string);
+        bool IsInJson(FieldInfo field) =>
+            !field.IsPrivate || contract.Properties.Any(one => one.AttributeProvider is MemberInfo source && source.HasSameMetadataDefinitionAs(field));
+
+        return Instructions.Of(method)
+            .Where(one => one.Operand?.DeclaringType is Type owner && owner != typeof(object) && owner.IsAssignableFrom(method.DeclaringType))
+            .Any(one => one.Operand switch
+            {
+                FieldInfo field => !field.IsStatic && IsInJson(field) && !(one.Code == OpCodes.Ldfld && IsPlain(field.FieldType)),
+                MethodInfo { IsSpecialName: true } getter when getter.Name.StartsWith("get_", StringComparison.Ordinal) => !IsPlain(getter.ReturnType),
+                _ => true,
+            });
     }
 
     /// <summary>An assignment uses an argument if it stores one, or one is loaded after the previous assignment, or the call of a base's constructor.</summary>
