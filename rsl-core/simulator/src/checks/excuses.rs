@@ -165,6 +165,7 @@ excuses! {
     /// Ends with the start of another build.
     RefusedCheckpoint: Service, waives [LIVENESS], rows [
         "The majority needs a member whose build of the application refuses its checkpoint",
+        "Only one member has learned that the skip of a poison command is agreed",
     ];
     /// Holds only while the set commits requests and refuses others as `Busy`.
     FullQueue: Service, waives [LIVENESS], rows ["The queue of the primary is full"];
