@@ -49,7 +49,9 @@ static partial class OmissionTests
         await Refuses<Booking>("Booking.rows ", "Booking.seats ", "Booking.earlier ");
         await Refuses<Box<StringBuilder>>("The text of a StringBuilder ");
         await Refuses<Cart>(
-            "Cart.lines ", "Cart.items ", "Cart.tips ", "Cart.prices ", "Cart.late ", "Cart.unique ", "Cart.sizes ", "Cart.chain is not in the JSON, so its value would be lost. Remove `readonly`");
+            "Cart.lines ", "Cart.items ", "Cart.tips ", "Cart.prices ", "Cart.late ", "Cart.unique ", "Cart.sizes ",
+            "Cart.chain is not in the JSON, so its value would be lost. If it is a view, an index or a cache of what the JSON has, "
+            + "or is left out on purpose, give it [JsonIgnore]. Otherwise remove `readonly`");
 
         await using var set = await TestSet.StartAsync(1, () => new Function<Lookups, long>(one => one.Sum()));
         Equal(3 + 3 + 12, await set.WriteAsync(new Lookups([1, 2])));
@@ -76,7 +78,11 @@ static partial class OmissionTests
     [Test]
     static async Task AnArgumentIsFollowedThroughVariablesAndExtensionMethods() =>
         await Refuses<Remittance>(
-            "Remittance.cents ", "Remittance.fee ", "Remittance.first ", "Remittance.last ", "Remittance.day ", "Remittance.headers ", "Remittance.parts ");
+            "Remittance.cents ", "Remittance.fee ", "Remittance.first ", "Remittance.last ", "Remittance.day ", "Remittance.headers ", "Remittance.parts ",
+            "Remittance.shares ");
+
+    [Test]
+    static async Task AComparisonWithAnArgumentDerivesNoValue() => await Refuses<Fare>("Fare.fee ");
 
     [Test]
     static async Task ACacheThatALookupFillsIsNoValue()
@@ -576,6 +582,7 @@ static partial class OmissionTests
         private string first = "";
         private string last = "";
         private int day;
+        private List<long> shares = [];
 
         public void Pay(string to, decimal amount)
         {
@@ -603,11 +610,41 @@ static partial class OmissionTests
             day = parsed;
         }
 
+        public void Share(string to, long share)
+        {
+            List<long> all = [1];
+            all.Add(share);
+            payee = to;
+            shares = all;
+        }
+
         public bool Put(string name, string value) => headers.TryAdd(name, value);
 
         public void Split(params ReadOnlySpan<long> more) => parts.AddRange(more);
 
-        public override string ToString() => $"{payee} {cents} {fee} {first} {last} {day}";
+        public override string ToString() => $"{payee} {cents} {fee} {first} {last} {day} {shares.Count}";
+    }
+
+    sealed class Fare
+    {
+        private readonly long fee;
+
+        [JsonConstructor]
+        public Fare(long cents)
+        {
+            long usual = UsualFee;
+            ArgumentOutOfRangeException.ThrowIfLessThan(cents, usual);
+            Cents = cents;
+            fee = usual;
+        }
+
+        public Fare(long cents, long fee) => (Cents, this.fee) = (cents, fee);
+
+        public long Cents { get; }
+
+        private static long UsualFee => 30;
+
+        public long Total() => Cents + fee;
     }
 
     class Untraced

@@ -4,6 +4,7 @@ using System.Buffers.Binary;
 using System.Collections.Immutable;
 using System.Reflection;
 using System.Reflection.Emit;
+using System.Text;
 
 namespace Rsl;
 
@@ -17,6 +18,8 @@ internal readonly record struct Instruction(OpCode Code, MemberInfo? Operand, Fi
 
 internal static class Instructions
 {
+    private static readonly string[] FillingMethods = ["set_", "Add", "TryAdd", "Insert", "Append", "Enqueue", "Push", "UnionWith"];
+
     private static readonly Dictionary<short, OpCode> Codes =
         typeof(OpCodes).GetFields().Select(field => (OpCode)field.GetValue(null)!).ToDictionary(code => code.Value);
 
@@ -73,13 +76,14 @@ internal static class Instructions
             if (isFromArgument)
             {
                 // A call can put an input into a variable that it gets, as with `out` or Add. A later store may be on another path.
-                holdArgument.UnionWith(KindOf(code) == "stloc" ? [Variable()] : inputs.Select(input => input.Variable).OfType<int>());
+                IEnumerable<Value> filled = inputs.Where((input, index) => input.IsAddress || (index == taken - 1 && Fills(code, operand)));
+                holdArgument.UnionWith(KindOf(code) == "stloc" ? [Variable()] : filled.Select(input => input.Variable).OfType<int>());
             }
             FieldInfo? source = operand is FieldInfo { IsStatic: false } field && field.DeclaringType == method.DeclaringType ? field
                 : KindOf(code) == "ldloc" ? variables.GetValueOrDefault(Variable())
                 : GivesPart(code, operand) ? target : null;
             bool isConstant = KindOf(code) is not ("ldarg" or "ldarga" or "ldloc" or "ldloca") && inputs.All(input => input.IsConstant);
-            Value result = new(source, isConstant, isFromArgument, KindOf(code) is "ldloc" or "ldloca" ? Variable() : null);
+            Value result = new(source, isConstant, isFromArgument, KindOf(code) is "ldloc" or "ldloca" ? Variable() : null, KindOf(code) == "ldloca");
             stack = stack.RemoveRange(0, inputs.Length).InsertRange(0, Enumerable.Repeat(result, given));
             if (jump is int distance)
             {
@@ -97,6 +101,14 @@ internal static class Instructions
 
     internal static bool LoadsArgument(MethodBase method, OpCode code) =>
         KindOf(code) is "ldarg" or "ldarga" && (code != OpCodes.Ldarg_0 || method.IsStatic);
+
+    /// <summary>Whether the instruction puts a value into its target.</summary>
+    internal static bool Fills(OpCode code, MemberInfo? operand) => operand is MethodInfo called
+        ? FillingMethods.Any(name => called.Name.StartsWith(name, StringComparison.Ordinal)) && !GivesCopy(called)
+        : KindOf(code) is "stfld" or "stelem" or "stind" or "stobj";
+
+    /// <summary>DateTime.Add and ImmutableList.Add leave their target as it is.</summary>
+    private static bool GivesCopy(MethodInfo called) => called.ReturnType == called.DeclaringType && called.ReturnType != typeof(StringBuilder);
 
     /// <summary>Some methods of the collections are extensions, such as TryAdd of an IDictionary.</summary>
     private static bool ActsOnFirstInput(MemberInfo? operand) =>
@@ -126,10 +138,10 @@ internal static class Instructions
         : KindOf(code) is "dup" or "castclass" or "ldfld" or "ldflda" or "ldelem" or "ldelema";
 
     /// <summary>A value on the stack, with the field or the variable from which it comes.</summary>
-    private sealed record Value(FieldInfo? Field, bool IsConstant, bool IsFromArgument, int? Variable)
+    private sealed record Value(FieldInfo? Field, bool IsConstant, bool IsFromArgument, int? Variable, bool IsAddress)
     {
         /// <summary>The value at a place where two paths meet.</summary>
         internal Value Or(Value? other) => other is null ? this
-            : new(Field ?? other.Field, IsConstant && other.IsConstant, IsFromArgument || other.IsFromArgument, Variable ?? other.Variable);
+            : new(Field ?? other.Field, IsConstant && other.IsConstant, IsFromArgument || other.IsFromArgument, Variable ?? other.Variable, IsAddress || other.IsAddress);
     }
 }

@@ -79,10 +79,14 @@ internal static class Omissions
     private static string CureOf(JsonTypeInfo contract, MemberInfo member)
     {
         const string OnPurpose = "If it is left out on purpose, give it [JsonIgnore].";
+        // This comes first, because a view that the JSON includes is decoded as a separate object.
+        const string IfDerived = "If it is a view, an index or a cache of what the JSON has, or is left out on purpose, give it [JsonIgnore].";
         return contract.Properties.FirstOrDefault(property => Is(property, member) && IsDroppedAsReadOnly(property)) switch
         {
             _ when contract.Kind != JsonTypeInfoKind.Object => $"Move it into a record beside the collection. {OnPurpose}",
             null when IsCaptured(member) => $"Let this parameter only initialize a public property with a setter, and use that in its place. {OnPurpose}",
+            null when member is FieldInfo { IsPrivate: true } field =>
+                $"{IfDerived} Otherwise {(field.IsInitOnly ? "remove `readonly`, and " : "")}make it public or give it [JsonInclude].",
             null when member is FieldInfo { IsInitOnly: true } => $"Remove `readonly`, and make it public or give it [JsonInclude]. {OnPurpose}",
             null => $"Make it public, or give it [JsonInclude]. {OnPurpose}",
             { AssociatedParameter: null } =>

@@ -5,7 +5,6 @@
 using System.Reflection;
 using System.Reflection.Emit;
 using System.Runtime.CompilerServices;
-using System.Text;
 using System.Text.Json.Serialization.Metadata;
 using Rsl.Saving;
 
@@ -13,8 +12,6 @@ namespace Rsl;
 
 internal static class PrivateFields
 {
-    private static readonly string[] FillingMethods = ["set_", "Add", "TryAdd", "Insert", "Append", "Enqueue", "Push", "UnionWith"];
-
     /// <summary>The fields of <paramref name="type"/> that only its callers' arguments reach. It is the contract's type, or a base of that.</summary>
     internal static IEnumerable<FieldInfo> LostBy(JsonTypeInfo contract, Type type)
     {
@@ -54,14 +51,16 @@ internal static class PrivateFields
         bool IsInJson(FieldInfo field) =>
             !field.IsPrivate || contract.Properties.Any(one => one.AttributeProvider is MemberInfo source && source.HasSameMetadataDefinitionAs(field));
 
-        return Instructions.Of(method)
+        IEnumerable<bool> uses = Instructions.Of(method)
             .Where(one => one.Operand?.DeclaringType is Type owner && owner != typeof(object) && owner.IsAssignableFrom(method.DeclaringType))
-            .Any(one => one.Operand switch
+            .Select(one => one.Operand switch
             {
                 FieldInfo field => !field.IsStatic && IsInJson(field) && !(one.Code == OpCodes.Ldfld && IsPlain(field.FieldType)),
                 MethodInfo { IsSpecialName: true } getter when getter.Name.StartsWith("get_", StringComparison.Ordinal) => !IsPlain(getter.ReturnType),
                 _ => true,
             });
+        // The method uses at least the field in question, so an empty result means that it cannot be read.
+        return IfReadable(uses).DefaultIfEmpty(true).Contains(true);
     }
 
     /// <summary>An assignment uses an argument if it stores one, or one is loaded after the previous assignment, or the call of a base's constructor.</summary>
@@ -85,7 +84,7 @@ internal static class PrivateFields
                 yield return new(field, method, isHelper, usesArgument || takesArgument, resets ? Change.Resets : Change.Sets);
                 usesArgument = false;
             }
-            else if (target is not null && Fills(code, operand))
+            else if (target is not null && Instructions.Fills(code, operand))
             {
                 // A variable or a field may hold an argument that was loaded elsewhere.
                 bool mayTakeArgument = !takesConstant && !method.IsConstructor && !mayFillCache;
@@ -104,14 +103,6 @@ internal static class PrivateFields
     private static bool IsLookup(MethodBase method, Instruction[] instructions) =>
         method is MethodInfo { ReturnType: var result } && result != typeof(void) && result != method.DeclaringType
         && !instructions.SkipWhile(one => !Instructions.LoadsArgument(method, one.Code)).Any(one => one.EndsLoop);
-
-    /// <summary>Whether the instruction puts a value into its target.</summary>
-    private static bool Fills(OpCode code, MemberInfo? operand) => operand is MethodInfo called
-        ? FillingMethods.Any(name => called.Name.StartsWith(name, StringComparison.Ordinal)) && !GivesCopy(called)
-        : Instructions.KindOf(code) is "stfld" or "stelem" or "stind" or "stobj";
-
-    /// <summary>DateTime.Add and ImmutableList.Add leave their target as it is.</summary>
-    private static bool GivesCopy(MethodInfo called) => called.ReturnType == called.DeclaringType && called.ReturnType != typeof(StringBuilder);
 
     private static IEnumerable<MethodBase> CallsOf(MethodBase method) =>
         Instructions.Of(method).Where(one => one.Code == OpCodes.Call).Select(one => one.Operand).OfType<MethodBase>();
