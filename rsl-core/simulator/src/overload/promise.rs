@@ -98,8 +98,8 @@ fn lacks_room(workload: &Workload, at: Duration) -> bool {
     (0..workload.members).any(|member| shares[member] > SURE_SHARE && has_little_to_spare(member))
 }
 
-/// The share of the time in which reads and saves keep a member from applying. A single one costs no capacity,
-/// because the member catches up afterwards.
+/// The share of the time in which reads and saves keep a member from applying. A single one costs no
+/// capacity, because the member catches up afterwards.
 fn recurring_pauses(workload: &Workload, paused: usize) -> f64 {
     let pauses = workload.delays.iter().filter_map(|(_, delay)| match *delay {
         Delay::Read { member, lasts } | Delay::Save { member, lasts } => (member == paused).then_some(lasts),
