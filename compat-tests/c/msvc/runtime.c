@@ -4,6 +4,10 @@
 int _fltused;
 unsigned long _tls_index;
 
+/* The list of functions for the end of the process is in the DLL of the C library, under another name. */
+int _crt_atexit(void (*function)(void));
+int atexit(void (*function)(void)) { return _crt_atexit(function); }
+
 /* Data of the type that all C++ exceptions have; nobody looks into it. */
 void *type_info_table[1] __asm__("??_7type_info@@6B@");
 
