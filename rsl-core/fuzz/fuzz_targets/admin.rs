@@ -24,9 +24,7 @@ fuzz_target!(|data: &[u8]| {
     }
     let bytes = Bytes::copy_from_slice(data);
     check(&bytes, Request::decode, Request::encode);
-    if !Answer::decode(&bytes).is_ok_and(|answer| has_later_fields_without_state(&answer)) {
-        check(&bytes, Answer::decode, Answer::encode);
-    }
+    check(&bytes, Answer::decode, Answer::encode);
     // The parser wants a file, which is slow, so the many inputs that begin like a frame are left out.
     if !data.starts_with(MAGIC) {
         check_pipe_note(data);
@@ -61,11 +59,4 @@ fn check_pipe_note(data: &[u8]) {
         Ok(None) => assert!(data.iter().all(|byte| *byte == 0)),
         Err(_) => {}
     }
-}
-
-/// The encoder writes the fields that follow the `state` of a report only if that is there.
-fn has_later_fields_without_state(answer: &Answer) -> bool {
-    let Answer::Findings(findings) = answer else { return false };
-    let Some(report) = &findings.service else { return false };
-    report.state.is_none() && (report.checked.is_some() || report.failed_digest.is_some())
 }

@@ -83,9 +83,11 @@ impl Findings {
         // The `LATER_FIELDS` are `Option`s, which decode as `None` if the answer has ended.
         if let Some(report) = &mut findings.service {
             report.state = Field::read(reader)?;
-            report.checked = Field::read(reader)?;
-            report.failed_digest = Field::read(reader)?;
-            report.max_set_version = Field::read(reader)?;
+            if report.state.is_some() {
+                report.checked = Field::read(reader)?;
+                report.failed_digest = Field::read(reader)?;
+                report.max_set_version = Field::read(reader)?;
+            }
         }
         Ok(findings)
     }

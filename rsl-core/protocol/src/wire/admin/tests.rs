@@ -134,3 +134,15 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
     assert!(size(b"RSLADMIN\x01\x10\0\0", 4096).is_err());
     assert!(size(b"RSLADMIX\x01\0\0\0", 4096).is_err());
 }
+
+#[test]
+fn findings_end_at_a_report_without_a_state() {
+    let findings = Findings { service: Some(ServiceReport::default()), ..Findings::default() };
+    let answer = Answer::Findings(Box::new(findings));
+    let mut frame = answer.encode().unwrap().to_vec();
+    // No state, no result of a check, no failed digest, and then a maximum version.
+    frame.extend([0, 0, 0, 1, 7, 0, 0, 0]);
+    let length = u32::try_from(frame.len() - HEAD).unwrap();
+    frame[MAGIC.len()..HEAD].copy_from_slice(&length.to_le_bytes());
+    assert_eq!(Answer::decode(&frame.into()), Ok(answer));
+}
