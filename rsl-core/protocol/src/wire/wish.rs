@@ -247,7 +247,7 @@ impl Field for Obstacle {
             3 => Obstacle::CatchUp(ids),
             4 => Obstacle::NoMajority(ids),
             5 => Obstacle::LegacyMembers(ids),
-            6 => Obstacle::LegacyPrimary(ids.first().copied().unwrap_or(MemberId::EMPTY)),
+            6 => Obstacle::LegacyPrimary(*ids.first().ok_or(DecodeError::BadLength(0))?),
             7 => Obstacle::Replaced,
             9 => Obstacle::UnknownRelease(ids),
             10 => Obstacle::NoSuccessor(ids),

@@ -146,3 +146,9 @@ fn findings_end_at_a_report_without_a_state() {
     frame[MAGIC.len()..HEAD].copy_from_slice(&length.to_le_bytes());
     assert_eq!(Answer::decode(&frame.into()), Ok(answer));
 }
+
+#[test]
+fn a_legacy_primary_without_an_id_is_an_error() {
+    let frame = field_frame(answer::REFUSED, &(6_u64, Vec::<MemberId>::new())).unwrap();
+    assert_eq!(Answer::decode(&frame), Err(DecodeError::BadLength(0)));
+}
