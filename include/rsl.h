@@ -1348,6 +1348,7 @@ public:
     // Takes the defaults for new services of docs/SETTINGS.md in this object's later calls of Initialize. Values of RSLConfigParam and
     // Options that differ from their defaults win, and so does SetRSLSetting. Only for sets without legacy members.
     // The process still ends after a handover or the copy of a checkpoint, unless the service sets "reload_in_place".
+    // The set begins only after `rsl init` or Extensions::InitDirectory.
     // A ported service calls UseRSLFastDefaults instead.
     void UseRSLNewServiceDefaults() { rsl_machine_use_new_service_defaults(m_rsl_.Handle(this)); }
 

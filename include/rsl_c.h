@@ -102,7 +102,7 @@
 #define RSL_ABI_MAJOR 1
 
 // The minor version of the ABI. It rises with additions.
-#define RSL_ABI_MINOR 22
+#define RSL_ABI_MINOR 23
 
 // The request gets a decree of its own.
 #define RSL_REQ_EXCLUSIVE 1
@@ -1264,9 +1264,9 @@ rsl_status RSL_CALL rsl_checkpoint_get_members(const char *path, struct rsl_memb
 // ERROR_FILE_NOT_FOUND, and ERROR_INSUFFICIENT_BUFFER if the path was truncated.
 rsl_win32 RSL_CALL rsl_checkpoint_latest(const char *dir, char *buffer, size_t cap);
 
-// Lets the member of a directory begin a new set, as `rsl init` does. Beyond loopback, a new service needs
-// that at each founder. dir is the member directory: by default the sub-directory of working_dir that is
-// named like the member id. If it is missing, it is created. The member may be running.
+// Lets the member of a directory begin a new set, as `rsl init` does. A new service needs that at a majority
+// of its founders. dir is the member directory: by default the sub-directory of working_dir that is named
+// like the member id. If it is missing, it is created. The member may be running.
 //
 // Call this once, when a set is created, and never at every start: members that have lost their disks would
 // then begin an empty set.

@@ -1281,7 +1281,7 @@
 #define RSL_ABI_MAJOR 1
 #pragma push_macro("RSL_ABI_MINOR")
 #undef RSL_ABI_MINOR
-#define RSL_ABI_MINOR 22
+#define RSL_ABI_MINOR 23
 #pragma push_macro("RSL_REQ_EXCLUSIVE")
 #undef RSL_REQ_EXCLUSIVE
 #define RSL_REQ_EXCLUSIVE 1

@@ -11,8 +11,8 @@
 // start(settings, [&] { return Bank(limits); }).
 //
 //     Answer apply(Command)                     Required. An optional second parameter, an rsl::Position, gets the command's position.
-//     void serialize(Archive&)                  A template that lists all values, which gives the state save, load and a digest.
-//     void load(std::istream&)                  In place of serialize: reads a saved state into a new object.
+//     RSL_FIELDS(first, second)                 Names all fields, which gives the state save, load and a digest (rsl_replicated/field_list.h).
+//     void load(std::istream&)                  In place of RSL_FIELDS: reads a saved state into a new object.
 //     void save(std::ostream&) const            Beside load: writes the state. No command is applied meanwhile.
 //     snapshot() const                          In place of save: returns a function void(std::ostream&) that another thread calls.
 //     using Snapshot = rsl::SavedCopy;          In place of snapshot, for a state in memory: shortens the pause for a save.
@@ -54,6 +54,7 @@
 // ---- Failures
 //
 //     A setting is wrong                  start fails with WrongSetting, and names the setting.
+//     A field has moved in its list       start fails with Failed, and names the field, if a checkpoint has it at another place.
 //     A port stays in use                 start fails with Failed, after some minutes.
 //     The codec fails for a command       The write fails with Invalid, and the command is not applied.
 //     The codec fails for an answer       The write fails with AnswerLost, although the command was applied.
@@ -74,10 +75,12 @@
 
 #include "rsl_replicated/values.h"
 #include "rsl_replicated/errors.h"
+#include "rsl_replicated/for_each.h"
+#include "rsl_replicated/field_list.h"
 #include "rsl_replicated/serialize.h"
+#include "rsl_replicated/layout.h"
+#include "rsl_replicated/saved_layout.h"
 #include "rsl_replicated/codec.h"
-#include "rsl_replicated/fields.h"
-#include "rsl_replicated/omissions.h"
 #include "rsl_replicated/settings.h"
 #include "rsl_replicated/boundary.h"
 #include "rsl_replicated/calls.h"

@@ -39,8 +39,7 @@
 // an operator has ordered the command to be skipped.
 #define RSL_OUTCOME_INVALID 4
 
-// The command cannot be used yet. Some member lacks the service version that the command needs, or runs a
-// library release that does not support this kind of idempotency key.
+// The command cannot be used yet. Some member lacks the service version that the command needs.
 #define RSL_OUTCOME_TOO_EARLY 5
 
 // The replica has ended, or is being stopped.
@@ -321,6 +320,19 @@ typedef struct rsl_replica_member {
 // A callback that receives the description of one member.
 typedef void (RSL_CALL *rsl_member_fn)(void *ctx, const struct rsl_replica_member *member);
 
+// A member of the set, with its role. Since ABI 1.23.
+typedef struct rsl_member_details {
+  // sizeof(rsl_member_details).
+  uint32_t struct_size;
+  // 1 if it is a witness, which votes without running the service, and takes no calls.
+  int32_t is_witness;
+  // What rsl_replica_get_members tells of it.
+  struct rsl_replica_member member;
+} rsl_member_details;
+
+// A callback that receives the details of one member.
+typedef void (RSL_CALL *rsl_member_details_fn)(void *ctx, const struct rsl_member_details *details);
+
 // Receives an RSL_HEALTH code and, if the replica is not ready, the reason.
 typedef void (RSL_CALL *rsl_health_fn)(void *ctx, int32_t health, const char *why);
 
@@ -500,6 +512,11 @@ rsl_status RSL_CALL rsl_replica_get_progress(const struct rsl_replica *replica, 
 // Calls the callback `take` once for each member of the set, and then returns.
 rsl_status RSL_CALL rsl_replica_get_members(const struct rsl_replica *replica, rsl_member_fn take, void *ctx);
 
+// Like rsl_replica_get_members, and also tells which members are witnesses. Since ABI 1.23.
+rsl_status RSL_CALL rsl_replica_get_member_details(const struct rsl_replica *replica,
+                                                   rsl_member_details_fn take,
+                                                   void *ctx);
+
 // Passes the health of the replica to the callback `take`, and then returns. The call waits a second at
 // most.
 rsl_status RSL_CALL rsl_replica_get_health(const struct rsl_replica *replica, rsl_health_fn take, void *ctx);
@@ -620,7 +637,7 @@ rsl_status RSL_CALL rsl_replica_set_members(const struct rsl_replica *replica,
 
 // Adds a member that was started with the setting `address`, and completes when that member is up to date.
 // Unless `is_voting` is 0, the member then becomes a voting member. A repeated call continues where the
-// earlier call stopped.
+// earlier call stopped. Here and in every list, the address of a witness is `HOST:PORT/#witness`.
 rsl_status RSL_CALL rsl_replica_add_member(const struct rsl_replica *replica,
                                            const char *id,
                                            const char *address,
@@ -646,11 +663,20 @@ rsl_status RSL_CALL rsl_replica_cancel_member_change(const struct rsl_replica *r
 
 // Transfers the leadership. If the id is NULL, this member steps down, provided that it is the leader and
 // another member can take over. If an id is given, it names the successor, and the call must be made on the
-// leader or on the successor. The call fails unless the successor becomes leader within ten seconds.
+// leader or on the successor. The call fails unless the successor becomes leader within 15 seconds.
 rsl_status RSL_CALL rsl_replica_transfer_leadership(const struct rsl_replica *replica,
                                                     const char *id_or_null,
                                                     rsl_done_fn done,
                                                     void *ctx);
+
+// Raises the version of the set to that of this build, as `rsl finish-upgrade` does. Call it at any member,
+// when all run the new build. No earlier build starts afterwards. It fails with RSL_OUTCOME_TOO_EARLY if a
+// member has an earlier build or a lower max_set_version, and with RSL_OUTCOME_UNKNOWN after the timeout.
+// Since ABI 1.23.
+rsl_status RSL_CALL rsl_replica_finish_upgrade(const struct rsl_replica *replica,
+                                               uint32_t timeout_ms,
+                                               rsl_done_fn done,
+                                               void *ctx);
 
 // Takes a checkpoint, and completes with the checkpoint's path as the text of the outcome. Only the leader
 // can do this.

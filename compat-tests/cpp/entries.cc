@@ -18,18 +18,20 @@ struct Entries {
         for (std::uint64_t key = first; key < first + count; ++key) values.insert_or_assign(values.end(), key, std::string(100, 'x'));
         return values.size();
     }
-    template <class Archive> void serialize(Archive& archive) { archive(values); }
+    RSL_FIELDS(values)
 
     std::map<std::uint64_t, std::string> values;
 };
 
 struct WithSnapshot : Entries {
     using Snapshot = rsl::SavedCopy;
+    RSL_FIELDS(values)
 };
 
-// A state with serialize always has a digest, so this one has a digest that costs nothing.
+// A state with RSL_FIELDS always has a digest, so this one has a digest that costs nothing.
 struct Unchecked : Entries {
     std::uint64_t digest() const { return values.size(); }
+    RSL_FIELDS(values)
 };
 
 template <class State> static std::uint64_t time_digest(const State& state) {

@@ -1,4 +1,5 @@
 // A state on disk, which begins with the backup of a state in memory.
+//   rsl init data/1
 //   on_disk 1@127.0.0.1:4000
 #include <fstream>
 #include <iomanip>
@@ -11,7 +12,7 @@ struct Sum {
     using Command = std::uint64_t;
     using Answer = std::uint64_t;
     Answer apply(Command more) { return total += more; }
-    template <class Archive> void serialize(Archive& archive) { archive(total); }
+    RSL_FIELDS(total)
     std::uint64_t total = 0;
 };
 

@@ -155,7 +155,7 @@ namespace ManagedRSLib
         }
 
         /// <summary>
-        /// Like `rsl init`, lets a member begin a new set. Beyond loopback, each founder of a new service needs that. The member may
+        /// Like `rsl init`, lets a member begin a new set. A majority of a new service's founders needs that. The member may
         /// be running. Call it once, when a set is created, and never at every start: members that have lost their disks would then
         /// begin an empty set.
         /// </summary>

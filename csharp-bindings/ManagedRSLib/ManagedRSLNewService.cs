@@ -47,6 +47,7 @@ namespace ManagedRSLib
         /// Takes the defaults for new services of docs/SETTINGS.md in the later calls of Initialize. Values of the configuration
         /// that differ from their legacy defaults win, and so does SetRSLSetting. Use it only in sets without legacy members.
         /// The process still ends after a handover or the copy of a checkpoint, unless the service sets "reload_in_place".
+        /// The set begins only after `rsl init` or <see cref="ManagedRSLExtensions.InitDirectory"/>.
         /// A ported service calls <see cref="UseRSLFastDefaults"/> instead.
         /// </summary>
         public static void UseRSLNewServiceDefaults(this ManagedRSLStateMachine machine)

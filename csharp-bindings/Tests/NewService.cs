@@ -92,6 +92,17 @@ namespace ManagedRSLib.Tests
                 return this.ForwardAsync<int>(Encoding.ASCII.GetBytes(request), timeout);
             }
 
+            public void PrepareAsFounder()
+            {
+                this.UseRSLNewServiceDefaults();
+                if (Environment.OSVersion.Platform == PlatformID.Win32NT)
+                {
+                    // Windows does not tell which user calls.
+                    this.SetRSLSetting("trust_network", "on");
+                }
+                ManagedRSLExtensions.InitDirectory(Path.Combine(Dir, Node.MemberId));
+            }
+
             public void Restart()
             {
                 Executed = 0;
@@ -137,7 +148,7 @@ namespace ManagedRSLib.Tests
             /// <summary>Founds a set of one, writes until the store is past a decree, and ends. Returns the id of the set.</summary>
             public byte[] RunPast(ulong seqNo)
             {
-                this.UseRSLNewServiceDefaults();
+                PrepareAsFounder();
                 Restart();
                 Expect.True(AtLoad.SequenceEqual(new byte[16]), "an id before the set is founded");
                 Expect.Soon(() => this.GetRSLSetId().Any(part => part != 0), "an id");
@@ -193,7 +204,7 @@ namespace ManagedRSLib.Tests
         {
             using (var only = new Counter())
             {
-                only.UseRSLNewServiceDefaults();
+                only.PrepareAsFounder();
                 only.Restart();
                 Expect.Same(1, only.Write("write", Timeout.Infinite).Result, "the answer without a timeout");
                 Expect.Throws<ArgumentOutOfRangeException>(() => only.Write("write", -2), "a negative timeout");
@@ -227,7 +238,7 @@ namespace ManagedRSLib.Tests
             {
                 members[i].Node.MemberId = "m" + i;
                 members[i].Members = Array.ConvertAll(members, member => member.Node);
-                members[i].UseRSLNewServiceDefaults();
+                members[i].PrepareAsFounder();
             }
             try
             {

@@ -147,6 +147,17 @@ tests:
           - { labels: '{alertname="RslSetNoPrimary",set="leaderless"}', value: 1 }
           - { labels: '{alertname="RslElections",set="leaderless"}', value: 1 }
       - { expr: 'count by (alertname, address, set) (ALERTS{alertstate="firing"})', eval_time: 19m, exp_samples: *firing }
+  - name: an upgrade that stays unfinished, and one that is finished after twenty hours
+    interval: 1m
+    input_series:
+      - { series: 'rsl_set_version_held{job="j",address=":1"}', values: 1x1450 }
+      - { series: 'rsl_set_version_held{job="j",address=":2"}', values: 1x1200 0x250 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 23h59m, exp_samples: [] }
+      - expr: count by (alertname, address) (ALERTS{alertstate="firing"})
+        eval_time: 24h5m
+        exp_samples:
+          - { labels: '{alertname="RslUpgradeUnfinished",address=":1"}', value: 1 }
   - name: a held version whose logs fill the disk within a day, one with room for weeks, and a set without a hold
     interval: 1m
     input_series:

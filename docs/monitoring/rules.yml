@@ -177,6 +177,15 @@ groups:
           summary: "Little space is left for replica {{ $labels.replica }}"
           description: "{{ if $labels.lacks }}{{ $value }} inodes{{ else }}{{ $value | humanize1024 }}B{{ end }} are free. A full disk ends the replica."
           runbook: "docs/RECOVERY.md#a-disk-is-full"
+      - alert: RslUpgradeUnfinished
+        expr: rsl_set_version_held == 1
+        for: 1d
+        labels:
+          severity: warning
+        annotations:
+          summary: "The upgrade of replica {{ $labels.replica }} at {{ $labels.address }} has been unfinished for a day"
+          description: "The logs grow, and the archive gets no new base. Run `rsl finish-upgrade`, or go back to the earlier build."
+          runbook: "docs/RECOVERY.md#an-upgrade-is-not-finished"
       - alert: RslHeldVersionFillsDisk
         expr: predict_linear(rsl_disk_free_bytes[6h], 86400) < 1e9 and rsl_set_version_held == 1
         for: 30m
@@ -184,7 +193,7 @@ groups:
           severity: warning
         annotations:
           summary: "The logs of replica {{ $labels.replica }} at {{ $labels.address }} will fill its disk within a day"
-          description: "The setting max_set_version keeps all logs for a rollback. Finish the upgrade, take it back, or enlarge the volume."
+          description: "An unfinished upgrade keeps all logs for a rollback. Finish the upgrade, take it back, or enlarge the volume."
           runbook: "docs/RECOVERY.md#a-held-version-fills-a-disk"
       - alert: RslCannotGoBack
         expr: rsl_cannot_go_back == 1
@@ -210,7 +219,7 @@ groups:
           severity: warning
         annotations:
           summary: "The TLS certificates of replica {{ $labels.replica }} have a flaw"
-          description: "Do not restart the replica, which may still use earlier certificates. Its log names the flaw."
+          description: "Read the flaw in the replica's log before you restart it, because it may still use earlier certificates or secrets."
           runbook: "docs/RECOVERY.md#a-certificate-has-a-flaw"
       - alert: RslDamagedFiles
         expr: rsl_damaged_files > 0

@@ -18,7 +18,6 @@
 #include <vector>
 
 #include "calls.h"
-#include "omissions.h"
 #include "saved_copy.h"
 
 namespace rsl {
@@ -70,7 +69,7 @@ RSL_MEMBER_(sync, IsVoid<decltype(lvalue<S>().sync(Notes()))>);
 RSL_MEMBER_(note, Is<std::optional<std::string>, decltype(lvalue<const S>().note({lvalue<std::uint32_t>()}))>);
 #undef RSL_MEMBER_
 
-template <class S> inline constexpr bool is_serialized = !has_load<S> && !has_save<S> && !has_snapshot<S> && compiles<void, Serializes, S>;
+template <class S> inline constexpr bool is_serialized = !has_load<S> && !has_save<S> && !has_snapshot<S> && lists_values<S>;
 
 template <class S> using ChoosesCopy = Is<SavedCopy, typename S::Snapshot>;
 template <class S> inline constexpr bool chooses_copy = compiles<void, ChoosesCopy, S>;
@@ -89,7 +88,7 @@ template <class S> constexpr bool check_members() {
                   "rsl: Answer needs an rsl::Codec with encode and decode, or has to be void");
     static_assert(compiles<void, Applies, S> || compiles<void, AppliesAt, S>,
                   "rsl: a state needs the public member: Answer apply(Command), or Answer apply(Command, rsl::Position)");
-    static_assert(fits_load<S> || is_serialized<S>, "rsl: a state needs the public member: void load(std::istream&), or serialize");
+    static_assert(fits_load<S> || is_serialized<S>, "rsl: a state needs the public member: void load(std::istream&), or RSL_FIELDS");
     static_assert(has_save<S> || has_snapshot<S> || is_serialized<S> || std::is_final_v<S>, "rsl: a state needs save or snapshot");
     static_assert(lacks_or_fits_save<S>, "rsl: save has to be public: void save(std::ostream&) const");
     static_assert(lacks_or_fits_snapshot<S>, "rsl: snapshot has to be public and const, and return a function: void(std::ostream&)");
@@ -133,6 +132,7 @@ template <class S> struct Construct {
 template <class Make> struct Context {
     Make make;
     std::shared_ptr<const Log> log;
+    LayoutCheck layouts;
 };
 
 template <class T> bool has_unordered_bytes(const T*) {
@@ -143,6 +143,28 @@ template <class T> bool has_unordered_bytes(const T*) {
     } else {
         return false;
     }
+}
+
+// The shape of a command or an answer. A codec of the program's own has none.
+template <class T> std::size_t shape_of_encoded([[maybe_unused]] LayoutBuilder& builder) {
+    if constexpr (std::is_void_v<T>) {
+        return 0;
+    } else if constexpr (std::is_base_of_v<StructCodec<T, true>, Codec<T>>) {
+        return builder.of_type<T>();
+    } else if constexpr (compiles<void, IsOptional, T>) {
+        const std::size_t item = shape_of_encoded<typename T::value_type>(builder);
+        return item == 0 ? 0 : builder.optional_of(item);
+    } else {
+        return 0;
+    }
+}
+
+template <class S> Layout layout_of(const S& empty) {
+    LayoutBuilder builder;
+    const std::size_t state = builder.of_value(empty);
+    const std::size_t command = shape_of_encoded<typename S::Command>(builder);
+    const std::size_t answer = shape_of_encoded<typename S::Answer>(builder);
+    return builder.finish(state, command, answer);
 }
 
 template <class S, class Make> struct Application {
@@ -157,7 +179,7 @@ template <class S, class Make> struct Application {
         all.log = *entries ? log : nullptr;
         all.log_level = static_cast<std::int32_t>(level);
         all.create = create;
-        all.destroy = destroy<S>;
+        all.destroy = destroy<Held<S>>;
         all.apply = apply;
         all.load = load;
         all.states = std::is_empty_v<Make> ? RSL_STATES_SEPARATE : RSL_STATES_MAY_SHARE;
@@ -187,12 +209,13 @@ template <class S, class Make> struct Application {
             all.sync = sync;
             all.note = note;
         }
-        all.ctx = new Context<Make>{std::move(make), entries};
+        all.ctx = new Context<Make>{std::move(make), entries, {}};
         return all;
     }
 
-    static S& own(void* state) { return *static_cast<S*>(state); }
-    static const S& own(const void* state) { return *static_cast<const S*>(state); }
+    static S& own(void* state) { return static_cast<Held<S>*>(state)->state; }
+    static const S& own(const void* state) { return state_in<S>(state); }
+    static LayoutCheck& layouts_of(const void* state) { return *static_cast<const Held<S>*>(state)->layouts; }
     static Notes notes_of(const rsl_note* notes, std::size_t count) {
         Notes all;
         all.reserve(count);
@@ -215,19 +238,25 @@ template <class S, class Make> struct Application {
         }
     }
 
-    static void write_state(const S& state, std::ostream& out) {
+    static void write_state(const void* state, std::ostream& out) {
         if constexpr (is_serialized<S>) {
             NumberWriter<true> writer{out.rdbuf()};
-            write_value(state, writer);
+            write_value(own(state), writer);
+            out << layouts_of(state).bytes();
         } else {
-            state.save(out);
+            own(state).save(out);
         }
     }
-    static void read_state(S& state, std::istream& in) {
-        if constexpr (is_serialized<S>) {
-            read_value(state, in.rdbuf());
-        } else {
-            state.load(in);
+    static void read_state(void* state, std::istream& in) {
+        try {
+            if constexpr (is_serialized<S>) {
+                read_checkpoint(own(state), *in.rdbuf(), layouts_of(state).layout());
+            } else {
+                own(state).load(in);
+            }
+        } catch (const LayoutDiffers& refusal) {
+            layouts_of(state).refuse_build(refusal);
+            throw;
         }
     }
     static std::uint64_t digest_of(const S& state) {
@@ -262,12 +291,17 @@ template <class S, class Make> struct Application {
     }
     static std::int32_t RSL_CALL create(void* ctx, [[maybe_unused]] const char* store, void** state) noexcept {
         return guarded([&] {
-            const Make& make = static_cast<Context<Make>*>(ctx)->make;
+            auto& context = *static_cast<Context<Make>*>(ctx);
+            const Make& make = context.make;
+            context.layouts.throw_if_refused();
+            std::unique_ptr<Held<S>> held;
             if constexpr (is_on_disk<S>) {
-                *state = new S(make(path_of(store)));
+                held.reset(new Held<S>{S(make(path_of(store))), &context.layouts});
             } else {
-                *state = new S(make());
+                held.reset(new Held<S>{S(make()), &context.layouts});
             }
+            if constexpr (is_serialized<S>) context.layouts.describe_once([&] { return layout_of(held->state); });
+            *state = held.release();
         });
     }
     static std::int32_t RSL_CALL apply(void* state, const rsl_command* command, [[maybe_unused]] rsl_output* answer) noexcept {
@@ -292,10 +326,10 @@ template <class S, class Make> struct Application {
         });
     }
     static std::int32_t RSL_CALL save(const void* state, rsl_output* into) noexcept {
-        return guarded([&] { write_stream(into, [&](std::ostream& out) { write_state(own(state), out); }); });
+        return guarded([&] { write_stream(into, [&](std::ostream& out) { write_state(state, out); }); });
     }
     static std::int32_t RSL_CALL load(void* state, rsl_input* from) noexcept {
-        return guarded([&] { read_stream(from, [&](std::istream& in) { read_state(own(state), in); }); });
+        return guarded([&] { read_stream(from, [&](std::istream& in) { read_state(state, in); }); });
     }
     template <class Snapshot> static std::int32_t RSL_CALL snapshot(const void* state, void** taken) noexcept {
         return guarded([&] { *taken = new Snapshot(own(state).snapshot()); });
@@ -303,7 +337,7 @@ template <class S, class Make> struct Application {
     static std::int32_t RSL_CALL saved_copy(const void* state, void** taken) noexcept {
         return guarded([&] {
             auto blocks = std::make_unique<Blocks>();
-            write_stream(*blocks, [&](std::ostream& out) { write_state(own(state), out); });
+            write_stream(*blocks, [&](std::ostream& out) { write_state(state, out); });
             *taken = blocks.release();
         });
     }
@@ -343,21 +377,12 @@ template <class S, class Make> struct Application {
     }
 };
 
-template <class S, class Make> void refuse_omissions([[maybe_unused]] const Make& make) {
-    Omissions omissions;
-    if constexpr (is_serialized<S>) omissions.in_state([&make] { return S(make()); }, fits_use_set_version<S>);
-    omissions.in_encoded<typename S::Command>();
-    if constexpr (!std::is_void_v<typename S::Answer>) omissions.in_encoded<typename S::Answer>();
-    omissions.refuse();
-}
-
 // Runs a start of the C ABI. Returns the log, which lives for as long as the application does.
 template <class S, class Make, class Start> std::weak_ptr<const Log> launch(const Settings& settings, Make make, Start start) {
     static_assert(check_members<S>());
     static_assert(is_on_disk<S> ? std::is_invocable_v<const Make&, std::filesystem::path> : std::is_invocable_v<const Make&>,
                   "rsl: the function that makes a state is const, and takes nothing, or for a state on disk a std::filesystem::path");
     check_abi();
-    refuse_omissions<S>(make);
     const std::vector<rsl_setting> lent = lend(settings);
     const auto log = std::make_shared<const Log>(settings.log);
     const rsl_application table = Application<S, Make>::table(std::move(make), log, settings.log_level);

@@ -134,6 +134,14 @@ template <class Body> std::int32_t guarded(Body body) noexcept {
     }
 }
 
+// What the C ABI has as a state. Its callbacks for a state get no context, so the state carries what they need of that.
+template <class State> struct Held {
+    State state;
+    LayoutCheck* layouts;
+};
+
+template <class State> const State& state_in(const void* held) { return static_cast<const Held<State>*>(held)->state; }
+
 using Log = std::function<void(Level, std::string_view)>;
 
 // Logs the exception that is being handled, which has no caller to go to.

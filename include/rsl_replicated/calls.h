@@ -232,10 +232,10 @@ template <class State, class Read> using ReadResult = std::decay_t<std::invoke_r
 template <class State, class Read> Result<ReadResult<State, Read>> read_state(Read& read, const void* state) {
     using Value = ReadResult<State, Read>;
     if constexpr (std::is_void_v<Value>) {
-        std::invoke(read, *static_cast<const State*>(state));
+        std::invoke(read, state_in<State>(state));
         return std::monostate();
     } else {
-        return Result<Value>(Value(std::invoke(read, *static_cast<const State*>(state))));
+        return Result<Value>(Value(std::invoke(read, state_in<State>(state))));
     }
 }
 

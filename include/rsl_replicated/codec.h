@@ -5,6 +5,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <optional>
+#include <sstream>
 #include <stdexcept>
 #include <string>
 #include <string_view>
@@ -12,11 +13,40 @@
 #include <variant>
 #include <vector>
 
-#include "serialize.h"
+#include "saved_layout.h"
 
 namespace rsl {
 
-// How commands and answers become bytes. The formats of this header are those of Rust. For a type of your own without serialize, write:
+namespace detail {
+
+// The codec of a type that lists its values, and of a variant of values.
+template <class T, bool = lists_values<T> || compiles<void, IsVariant, T>> struct StructCodec {};
+template <class T> struct StructCodec<T, true> {
+    static void encode(const T& value, std::string& into) {
+        std::stringbuf bytes;
+        NumberWriter<false> writer{&bytes};
+        write_value(value, writer);
+        into += bytes.str();
+    }
+    static T decode(std::string_view bytes) {
+        T value{};
+        // A load of your own reads the checkpoint of a state with RSL_FIELDS in this way, as for a move to disk.
+        if (lists_values<T> && ends_with_layout(bytes)) {
+            LayoutBuilder own;
+            const std::size_t state = own.of_value(value);
+            bytes.remove_suffix(check_saved_layout(bytes, own.finish(state, 0, 0)));
+        }
+        std::stringbuf from{std::string(bytes)};
+        read_value(value, &from);
+        if (from.in_avail() > 0) throw std::invalid_argument("further bytes follow the value");
+        return value;
+    }
+};
+
+}  // namespace detail
+
+// How commands and answers become bytes. The formats below are those of Rust. A type with RSL_FIELDS and a std::variant of values have the
+// format of serialize.h. For any other type of your own, write:
 //
 //     template <> struct rsl::Codec<Transfer> {
 //         static void encode(const Transfer& value, std::string& into);  // Appends the bytes.

@@ -200,9 +200,12 @@ public:
     Result<std::vector<Member>> members() const {
         return detail::attempt<std::vector<Member>>([&] {
             std::vector<Member> all;
-            detail::with_callback<const rsl_replica_member*>(
-                [&](auto* one) { all.push_back({one->id, one->client_address, one->is_voting != 0, one->is_leader != 0}); },
-                [&](auto call, void* ctx) { return rsl_replica_get_members(handle(), call, ctx); });
+            detail::with_callback<const rsl_member_details*>(
+                [&](auto* details) {
+                    const rsl_replica_member& one = details->member;
+                    all.push_back({one.id, one.client_address, one.is_voting != 0, one.is_leader != 0, details->is_witness != 0});
+                },
+                [&](auto call, void* ctx) { return rsl_replica_get_member_details(handle(), call, ctx); });
             return all;
         });
     }
@@ -220,7 +223,8 @@ public:
     Call<void> set_members(const std::string& members) const {
         return begin([&](auto done, void* ctx) { return rsl_replica_set_members(handle(), detail::c_text(members), done, ctx); });
     }
-    // Adds a member that was started with the setting address, and completes when it is up to date.
+    // Adds a member that was started with the setting address, and completes when it is up to date. Here and in every list,
+    // the address of a witness is HOST:PORT/#witness.
     Call<void> add_member(const std::string& id, const std::string& address, bool is_voting = true) const {
         return begin([&](auto done, void* ctx) {
             return rsl_replica_add_member(handle(), detail::c_text(id), detail::c_text(address), is_voting, done, ctx);
@@ -245,6 +249,13 @@ public:
     // Hands the leadership to a member. Call it on the leader or on that member.
     Call<void> transfer_leadership_to(const std::string& id) const {
         return begin([&](auto done, void* ctx) { return rsl_replica_transfer_leadership(handle(), detail::c_text(id), done, ctx); });
+    }
+    // As `rsl finish-upgrade`: raises the version of the set to that of this build. Call it at any member,
+    // when all run the new build. No earlier build starts afterwards. It fails with TooEarly if a member has
+    // an earlier build or a lower max_set_version, and with Unknown after the timeout.
+    Call<void> finish_upgrade(std::chrono::milliseconds timeout = std::chrono::seconds(30)) const {
+        const auto limit = std::clamp<std::chrono::milliseconds::rep>(timeout.count(), 0, UINT32_MAX);
+        return begin([&](auto done, void* ctx) { return rsl_replica_finish_upgrade(handle(), static_cast<uint32_t>(limit), done, ctx); });
     }
     // Takes a checkpoint, and completes with its file. Only the leader can do this.
     Call<std::filesystem::path> checkpoint() const {
@@ -372,7 +383,7 @@ inline Result<Position> restore_backup_until(const std::filesystem::path& backup
     return detail::attempt<Position>([&] { return detail::restore(backup, &logs, until, settings, token); });
 }
 
-// As `rsl init`: lets the member of this directory, DIRECTORY/ID of its settings, begin a new set. Beyond loopback, each founder needs
+// As `rsl init`: lets the member of this directory, DIRECTORY/ID of its settings, begin a new set. A majority of the founders needs
 // that. Call it once, when a set is created, and never at every start. It fails with Invalid for a directory that has a history.
 inline Result<void> init_directory(const std::filesystem::path& member_directory) {
     return detail::attempt<void>([&] {

@@ -12,7 +12,7 @@
 
 namespace rsl {
 
-// A state with serialize or save gets a snapshot by this public line:
+// A state with RSL_FIELDS or save gets a snapshot by this public line:
 //
 //     using Snapshot = rsl::SavedCopy;
 //

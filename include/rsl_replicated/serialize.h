@@ -1,13 +1,11 @@
 // Saves, loads and hashes a struct that lists its values. A part of rsl_replicated.h.
 //
-// A state, a command or an answer can list its values in one member, as cereal and Boost have it:
-//
-//     template <class Archive> void serialize(Archive& archive) { archive(total, names); }
+// A state, a command or an answer can list its values with RSL_FIELDS, or else with serialize_unchecked (field_list.h).
 //
 // A state without load then gets save, load and a digest, and any other type gets a Codec. A value is a number, an enum, a time, a
-// standard container, pair, tuple, optional, variant or unique_ptr of values, or has serialize itself. Numbers are exact. A later build may
+// standard container, pair, tuple, optional, variant or unique_ptr of values, or lists values itself. Numbers are exact. A later build may
 // only append values, enumerators and alternatives. Give a new value the default zero or empty, because that is
-// what it gets in an old command. The start refuses a struct that leaves a field out without rsl::skip. docs/SERVICES.md has the details.
+// what it gets in an old command. docs/SERVICES.md has the details.
 //
 // Logs and checkpoints hold these bytes, so they may never change. A change of the digest needs a new digest_scheme.
 #ifndef RSL_REPLICATED_SERIALIZE_H_
@@ -16,30 +14,31 @@
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
+#include <deque>
 #include <limits>
+#include <list>
+#include <map>
 #include <memory>
 #include <optional>
-#include <sstream>
+#include <set>
 #include <stdexcept>
 #include <streambuf>
 #include <string>
 #include <string_view>
 #include <tuple>
 #include <type_traits>
+#include <unordered_map>
+#include <unordered_set>
 #include <utility>
 #include <variant>
 #include <vector>
 
 #include "errors.h"
+#include "field_list.h"
 
 namespace rsl {
 
 namespace detail {
-
-template <class, template <class...> class Expression, class... Types> inline constexpr bool compiles = false;
-template <template <class...> class Expression, class... Types>
-inline constexpr bool compiles<std::void_t<Expression<Types...>>, Expression, Types...> = true;
-template <class T> T& lvalue();
 
 // Calls a function for each value of a struct, with its number from 1.
 template <class Function> struct Archive {
@@ -55,8 +54,22 @@ template <class Function> struct Archive {
 struct Ignore {
     template <class Value> void operator()(std::uint64_t, Value&) const {}
 };
-template <class T> using Serializes = decltype(lvalue<T>().serialize(lvalue<Archive<Ignore>>()));
-template <class T> using IsTuple = decltype(std::tuple_size<T>::value);
+
+template <class T> using Serializes = decltype(Access::result(lvalue<T>(), lvalue<Archive<Ignore>>()));
+template <class T> using SerializesUnchecked = decltype(lvalue<T>().serialize_unchecked(lvalue<Archive<Ignore>>()));
+// It includes the types that each_value refuses, so that they get its reasons.
+template <class T> inline constexpr bool lists_values = compiles<void, Serializes, T> || compiles<void, SerializesUnchecked, T>;
+
+template <class Class> Class* class_with_macro(ListedBy<Class*>);
+template <class Class, class Member> Class* class_of(Member Class::*);
+template <class T> using HasMacro = decltype(class_with_macro(std::declval<Serializes<T>>()));
+template <class T> using DeclaresMacro = std::enable_if_t<std::is_same_v<HasMacro<T>, T*>>;
+template <class T> using UncheckedMember = decltype(&T::template serialize_unchecked<Archive<Ignore>>);
+template <class T> using DeclaresUnchecked = std::enable_if_t<std::is_same_v<decltype(class_of(UncheckedMember<T>())), T*>>;
+// An inherited serialize_unchecked counts only without a serialize, which may list further fields.
+template <class T> inline constexpr bool is_unchecked =
+    compiles<void, SerializesUnchecked, T> && (!compiles<void, Serializes, T> || compiles<void, DeclaresUnchecked, T>);
+
 template <class T> using IsOptional = std::enable_if_t<std::is_same_v<T, std::optional<typename T::value_type>>>;
 template <class T> using IsTimePoint = decltype(lvalue<T>().time_since_epoch());
 template <class T> using IsDuration = typename T::period;
@@ -68,6 +81,22 @@ template <class T> using IsVariant = decltype(std::variant_size<T>::value);
 template <class T> using IsOwner = std::enable_if_t<std::is_same_v<T, std::unique_ptr<typename T::element_type>>>;
 template <class T> using IsContainer = decltype(lvalue<T>().insert(lvalue<T>().end(), std::declval<typename T::value_type>()));
 
+// The size of the standard container that a class is, or derives from.
+template <class Container> using Size = std::integral_constant<std::size_t, sizeof(Container)>;
+template <class... Parts> Size<std::basic_string<Parts...>> standard_size(const std::basic_string<Parts...>*);
+template <class... Parts> Size<std::vector<Parts...>> standard_size(const std::vector<Parts...>*);
+template <class... Parts> Size<std::deque<Parts...>> standard_size(const std::deque<Parts...>*);
+template <class... Parts> Size<std::list<Parts...>> standard_size(const std::list<Parts...>*);
+template <class... Parts> Size<std::set<Parts...>> standard_size(const std::set<Parts...>*);
+template <class... Parts> Size<std::multiset<Parts...>> standard_size(const std::multiset<Parts...>*);
+template <class... Parts> Size<std::map<Parts...>> standard_size(const std::map<Parts...>*);
+template <class... Parts> Size<std::multimap<Parts...>> standard_size(const std::multimap<Parts...>*);
+template <class... Parts> Size<std::unordered_set<Parts...>> standard_size(const std::unordered_set<Parts...>*);
+template <class... Parts> Size<std::unordered_multiset<Parts...>> standard_size(const std::unordered_multiset<Parts...>*);
+template <class... Parts> Size<std::unordered_map<Parts...>> standard_size(const std::unordered_map<Parts...>*);
+template <class... Parts> Size<std::unordered_multimap<Parts...>> standard_size(const std::unordered_multimap<Parts...>*);
+template <class T> using ExtendsContainer = std::enable_if_t<decltype(standard_size(static_cast<T*>(nullptr)))::value != sizeof(T)>;
+
 #ifdef __SIZEOF_INT128__
 __extension__ typedef __int128 Int128;
 __extension__ typedef unsigned __int128 Uint128;
@@ -76,8 +105,7 @@ using Int128 = std::int64_t;
 using Uint128 = std::uint64_t;
 #endif
 
-template <class T> inline constexpr bool is_struct =
-    compiles<void, Serializes, T> || compiles<void, IsTuple, T> || std::is_same_v<T, std::monostate>;
+template <class T> inline constexpr bool is_struct = lists_values<T> || compiles<void, IsTuple, T> || std::is_same_v<T, std::monostate>;
 template <class T> inline constexpr bool is_number = std::is_arithmetic_v<T> || std::is_enum_v<T> || compiles<void, IsDuration, T> ||
     std::is_same_v<T, Int128> || std::is_same_v<T, Uint128>;
 template <class T> inline constexpr bool may_be_absent = compiles<void, IsOptional, T> || compiles<void, IsOwner, T>;
@@ -90,8 +118,18 @@ inline constexpr int max_depth = 4096;
 // serialize is not const, because it also loads.
 template <class T, class Function> void each_value(const T& whole, Function each) {
     [[maybe_unused]] Archive<Function> archive{each, 0};
-    if constexpr (compiles<void, Serializes, T>) {
-        const_cast<T&>(whole).serialize(archive);
+    if constexpr (compiles<void, DeclaresMacro, T>) {
+        static_assert(!is_unchecked<T>, "rsl: a type has either RSL_FIELDS or serialize_unchecked");
+        Access::list(const_cast<T&>(whole), archive);
+    } else if constexpr (is_unchecked<T>) {
+        const_cast<T&>(whole).serialize_unchecked(archive);
+    } else if constexpr (compiles<void, Serializes, T>) {
+        static_assert(!compiles<void, HasMacro, T>,
+                      "rsl: a type only inherits RSL_FIELDS, which would miss its own fields. If it has none, repeat the macro in it. Otherwise write: "
+                      "template <class Archive> void serialize_unchecked(Archive& archive) { Base::serialize(archive); archive(own, fields); }");
+        static_assert(compiles<void, HasMacro, T>,
+                      "rsl: replace serialize by RSL_FIELDS(first, second, RSL_SKIP(no_data)), in the same order, which keeps the bytes. If the macro "
+                      "cannot take the type, as with a base class or a conditional field, rename serialize to serialize_unchecked");
     } else if constexpr (compiles<void, IsTuple, T>) {
         std::apply(archive, const_cast<T&>(whole));
     }
@@ -160,20 +198,22 @@ template <class T> T number_of(Bits bits) {
 // Whether a value is left out, because it is zero or empty. A struct in a state has to say which values its build has known.
 template <bool keeps_structs, class T> bool is_blank(const T& value) {
     if constexpr (is_struct<T>) {
-        bool all = !(keeps_structs && compiles<void, Serializes, T>);
+        bool all = !(keeps_structs && lists_values<T>);
         each_value(value, [&all](std::uint64_t, const auto& one) { all = all && is_blank<keeps_structs>(one); });
         return all;
     } else if constexpr (is_number<T>) {
         return bits_of(value).is_zero();
     } else if constexpr (may_be_absent<T>) {
         static_assert(!std::is_polymorphic_v<std::decay_t<decltype(*value)>> || compiles<void, IsOptional, T>,
-                      "rsl: serialize would lose the derived part of an object. Use a std::variant of the derived types");
+                      "rsl: a save would lose the derived part of an object. Use a std::variant of the derived types");
         return !value;
     } else if constexpr (compiles<void, IsContainer, T>) {
+        static_assert(!compiles<void, ExtendsContainer, T>,
+                      "rsl: a save would lose the fields that a class adds to a container. Hold the plain container, and list those fields beside it");
         return value.empty();
     } else {
         static_assert(compiles<void, IsVariant, T>,
-                      "rsl: a value needs the member: template <class Archive> void serialize(Archive&). Or use a type from docs/SERVICES.md#types-in-c");
+                      "rsl: a value needs the member RSL_FIELDS(first, second). Or use a type from docs/SERVICES.md#types-in-c");
         return false;
     }
 }
@@ -269,7 +309,7 @@ template <bool of_state> struct NumberWriter {
         (*this)(bits.high);
     }
     [[noreturn]] void too_deep() const {
-        throw std::length_error("serialize cannot save more than " + std::to_string(max_depth) +
+        throw std::length_error("RSL_FIELDS cannot save more than " + std::to_string(max_depth) +
                                 " structs inside each other: keep the nodes in a map, and let them name each other by key");
     }
     std::streambuf* into;
@@ -288,7 +328,7 @@ inline Number read_number(std::streambuf& from, bool may_be_wide = false) {
         ++number.bytes;
         if (byte < 0x80) return number;
     }
-    if (number.bytes < 10 || !may_be_wide) throw std::invalid_argument("the bytes were not written by serialize");
+    if (number.bytes < 10 || !may_be_wide) throw std::invalid_argument("the bytes were not written by RSL_FIELDS");
     return {{number.bits.low, read_number(from).bits.low, true}, number.bytes};
 }
 
@@ -307,7 +347,7 @@ template <class T, class Sink> void write_struct(const T& value, Sink& sink) {
         write_value(one, sink);
     };
     each_value(value, write);
-    if constexpr (Sink::is_state && compiles<void, Serializes, T>) {
+    if constexpr (Sink::is_state && lists_values<T>) {
         if (count - last > 8) {
             forced = count - 8;
             each_value(value, write);
@@ -500,23 +540,6 @@ template <class T> bool holds_hash_table() {
     is_open = false;
     return holds;
 }
-
-template <class T, bool = compiles<void, Serializes, T>> struct StructCodec {};
-template <class T> struct StructCodec<T, true> {
-    static void encode(const T& value, std::string& into) {
-        std::stringbuf bytes;
-        NumberWriter<false> writer{&bytes};
-        write_value(value, writer);
-        into += bytes.str();
-    }
-    static T decode(std::string_view bytes) {
-        std::stringbuf from{std::string(bytes)};
-        T value{};
-        read_value(value, &from);
-        if (from.in_avail() > 0) throw std::invalid_argument("further bytes follow the value");
-        return value;
-    }
-};
 
 }  // namespace detail
 

@@ -134,7 +134,7 @@ private:
         static std::int32_t RSL_CALL on_view(void* ctx, const void* state, rsl_output* into) noexcept {
             auto* self = static_cast<Script*>(ctx);
             return detail::guarded([&] {
-                self->seen.emplace(std::invoke(self->view, *static_cast<const State*>(state)));
+                self->seen.emplace(std::invoke(self->view, detail::state_in<State>(state)));
                 detail::write_stream(into, [&](std::ostream& out) {
                     // Numbers that differ in their last digit must not look alike.
                     out.precision(21);

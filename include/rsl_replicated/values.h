@@ -114,7 +114,8 @@ struct Member {
     std::string id;
     std::string client_address;  // Where clients reach it, or an empty text.
     bool is_voting = false;
-    bool is_leader = false;  // As far as the member knows that was asked.
+    bool is_leader = false;   // As far as the member knows that was asked.
+    bool is_witness = false;  // It votes without running the service, and takes no calls.
 };
 
 // Whether the set can count on a replica.

@@ -4,10 +4,10 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use rsl_tool::common::output;
+use rsl_tool::common::{output, signals};
 use rsl_tool::tool::{
     admin, archive, check_upgrade, convert, decode, init, inspect, monitor, recover, settings, status,
-    verify, vouch,
+    verify, vouch, witness,
 };
 
 use crate::hosts::replica;
@@ -30,6 +30,7 @@ enum Command {
     Decode(decode::Args),
     Demo(demo::Args),
     Init(init::Args),
+    Witness(witness::Args),
     Status(status::Args),
     Monitor(monitor::Args),
     Member(admin::MemberArgs),
@@ -38,6 +39,7 @@ enum Command {
     Backup(admin::BackupArgs),
     Archive(archive::Args),
     Restore(admin::RestoreArgs),
+    FinishUpgrade(admin::FinishUpgradeArgs),
     Check(admin::CheckArgs),
     ChooseState(admin::ChooseStateArgs),
     TakeState(admin::TakeStateArgs),
@@ -65,6 +67,7 @@ enum Command {
 
 /// Runs the command that the arguments of this process name.
 pub fn main() -> ExitCode {
+    signals::end_on_stop();
     let matches = help::grouped(Cli::command()).try_get_matches();
     output::end(match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => run(cli.command),
@@ -79,6 +82,7 @@ fn run(command: Command) -> ExitCode {
         Command::Decode(args) => args.run(),
         Command::Demo(args) => args.run(),
         Command::Init(args) => args.run(),
+        Command::Witness(args) => args.run(),
         Command::Status(args) => args.run(),
         Command::Monitor(args) => args.run(),
         Command::Member(args) => args.run(),
@@ -87,6 +91,7 @@ fn run(command: Command) -> ExitCode {
         Command::Backup(args) => args.run(),
         Command::Archive(args) => args.run(),
         Command::Restore(args) => args.run(),
+        Command::FinishUpgrade(args) => args.run(),
         Command::Check(args) => args.run(),
         Command::ChooseState(args) => args.run(),
         Command::TakeState(args) => args.run(),

@@ -11,6 +11,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         "Run a set",
         &[
             "init",
+            "witness",
             "status",
             "monitor",
             "member",
@@ -18,6 +19,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "checkpoint",
             "backup",
             "archive",
+            "finish-upgrade",
             "settings",
             "completions",
         ],
@@ -37,6 +39,7 @@ const VALUES: &str = "\
 Values:
   An address is HOST:PORT[:LEARNPORT], with an IPv6 address in brackets. The learn port defaults to PORT + 1.
   A member is ID@ADDRESS, or ID@IP:PORT/NAME with both an IPv4 address and a name. It can stand for its address.
+  A witness has /#witness after its address.
   Commas, semicolons, spaces or line ends separate the members of a list.
   A time is written as 500ms, 10s or 1h 30m. A bare number means seconds, except in --delay-ms and in settings.
   A thumbprint has 40 or 64 hexadecimal digits, with or without colons, or is a line of `openssl x509 -fingerprint`.
@@ -51,7 +54,7 @@ pub(crate) fn grouped(command: Command) -> Command {
         for name in names {
             let about = command.find_subcommand(name).and_then(Command::get_about).map(ToString::to_string);
             let about = about.unwrap_or_default();
-            list += &format!("  {name:<14}{}\n", about.split(". ").next().unwrap_or_default());
+            list += &format!("  {name:<16}{}\n", about.split(". ").next().unwrap_or_default());
         }
         list.push('\n');
     }

@@ -43,7 +43,11 @@
 //! # let address = &format!("{ip}:{}", (9000..10_000).find(is_free).unwrap());
 //! // A real set has three or five members, with addresses such as "10.0.0.1:4000".
 //! let members = [Member::new("1", address)?];
+//! // An operator does this once, with `rsl init`. It must never be part of a start.
+//! rsl_core::replicated::init_directory(directory.join("1"))?;
 //! let settings = Settings::new(directory, "1", &members)?;
+//! # #[cfg(not(target_os = "linux"))]
+//! # let settings = settings.setup(|setup| setup.trust_network(true));
 //! let sum = Replicated::start(settings, Sum::default).await?;
 //! assert_eq!(sum.write_anywhere(&5, Duration::from_secs(60)).await?, 5);
 //! assert_eq!(sum.read(|sum| sum.0).await?, 5);

@@ -7,9 +7,9 @@ use rsl_core::replica::{InitError, init_directory};
 use crate::codes::{RSL_E_IO, RSL_E_STATE, rsl_status};
 use crate::guard::Fail;
 
-/// Lets the member of a directory begin a new set, as `rsl init` does. Beyond loopback, a new service needs
-/// that at each founder. dir is the member directory: by default the sub-directory of working_dir that is
-/// named like the member id. If it is missing, it is created. The member may be running.
+/// Lets the member of a directory begin a new set, as `rsl init` does. A new service needs that at a majority
+/// of its founders. dir is the member directory: by default the sub-directory of working_dir that is named
+/// like the member id. If it is missing, it is created. The member may be running.
 ///
 /// Call this once, when a set is created, and never at every start: members that have lost their disks would
 /// then begin an empty set.

@@ -1,7 +1,7 @@
 //! Writes the diagnostic log to files, as the legacy library does. The files are named
 //! `Logs/rsl_<program>_<n>.log`, and hold 10 MiB each. The newest ten are kept [API-109] [API-110].
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -189,7 +189,7 @@ fn file_path(directory: &Path, prefix: &str, number: u64) -> PathBuf {
 }
 
 fn append_to(path: &Path) -> io::Result<(BufWriter<File>, u64)> {
-    let file = OpenOptions::new().create(true).append(true).open(path)?;
+    let file = OsDisk::file_options().create(true).append(true).open(path)?;
     let size = file.metadata()?.len();
     // The buffer has room for a whole entry, so that no entry is written in part.
     Ok((BufWriter::with_capacity(2 * MAX_ENTRY, file), size))

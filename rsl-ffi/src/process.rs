@@ -23,7 +23,7 @@ use crate::types::{
 /// The major version of the ABI. It rises with changes that break callers.
 pub const RSL_ABI_MAJOR: u32 = 1;
 /// The minor version of the ABI. It rises with additions.
-pub const RSL_ABI_MINOR: u32 = 22;
+pub const RSL_ABI_MINOR: u32 = 23;
 
 /// The longest wait for idle threads to end. A thread may hang on a disk or in a name look-up.
 const IDLE_THREADS_TIMEOUT: Duration = Duration::from_secs(5);

@@ -134,6 +134,15 @@ fn outcome(ended: &mpsc::Receiver<Ended>) -> Ended {
     ended.recv_timeout(Duration::from_secs(60)).unwrap()
 }
 
+/// A data directory in which member 1 may begin a set.
+fn marked_directory() -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    let member = CString::new(directory.path().join("1").to_str().unwrap()).unwrap();
+    // SAFETY: it is a string.
+    assert_eq!(unsafe { rsl_init_directory(member.as_ptr()) }, RSL_OK, "{}", last_error());
+    directory
+}
+
 /// Starts a sole member at an address of its own.
 fn start(
     application: &rsl_application,
@@ -170,7 +179,7 @@ fn counts(seen: &Seen) -> [i32; 2] {
 
 #[test]
 fn a_failed_start_names_its_reason_and_releases_the_application() {
-    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let (seen, directory) = (Seen::default(), marked_directory());
     let whole = application(&seen);
     let running = start(&whole, &directory, USUAL).unwrap();
     for (releases, (application, more, status, text)) in (1..).zip([
@@ -189,7 +198,7 @@ fn a_failed_start_names_its_reason_and_releases_the_application() {
 
 #[test]
 fn a_call_that_would_wait_for_its_callback_is_refused() {
-    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let (seen, directory) = (Seen::default(), marked_directory());
     let replica = start(&application(&seen), &directory, USUAL).unwrap();
     assert_eq!(outcome(&begin(|| (), |ctx| write(replica, b"", ctx))).1, RSL_E_REENTRANT.to_ne_bytes());
     // SAFETY: it is a handle.
@@ -198,7 +207,7 @@ fn a_call_that_would_wait_for_its_callback_is_refused() {
 
 #[test]
 fn a_stop_in_a_completion_ends_all_calls_and_refuses_later_ones() {
-    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let (seen, directory) = (Seen::default(), marked_directory());
     let replica = start(&application(&seen), &directory, USUAL).unwrap();
     let (handle, late) = (AtomicPtr::new(replica), rsl_position { decree: 1000, index: 0 });
     // SAFETY: the handle lives until the end of the test, and the other pointers are valid.
@@ -220,7 +229,7 @@ fn a_stop_in_a_completion_ends_all_calls_and_refuses_later_ones() {
 
 #[test]
 fn a_wait_ends_when_it_is_cancelled_and_a_write_has_no_number() {
-    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let (seen, directory) = (Seen::default(), marked_directory());
     let replica = start(&application(&seen), &directory, USUAL).unwrap();
     let late = rsl_position { decree: 1000, index: 0 };
     let numbered = |call: &dyn Fn(*mut c_void) -> i32| (begin(|| (), call), rsl_last_wait());
@@ -248,7 +257,7 @@ fn a_wait_ends_when_it_is_cancelled_and_a_write_has_no_number() {
 #[test]
 fn the_request_of_a_write_counts_only_with_its_flag_and_a_key() {
     let seen = Seen::default();
-    let directory = tempfile::tempdir().unwrap();
+    let directory = marked_directory();
     let replica = start(&application(&seen), &directory, USUAL).unwrap();
     let slice = |bytes: &'static [u8]| rsl_slice { bytes: bytes.as_ptr(), len: bytes.len() };
     // SAFETY: zeroes are a write, the handle lives until it is freed here, and the other pointers are valid.
@@ -287,7 +296,7 @@ fn the_request_of_a_write_counts_only_with_its_flag_and_a_key() {
 /// Copies of the commands would take 64 GiB.
 #[test]
 fn many_commands_are_counted_before_they_are_copied() {
-    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let (seen, directory) = (Seen::default(), marked_directory());
     let replica = start(&application(&seen), &directory, ("queue_limit", "200 MiB")).unwrap();
     let (command, mut limit) = (vec![0_u8; 1 << 20], 0);
     let all = vec![rsl_slice { bytes: command.as_ptr(), len: command.len() }; 1 << 16];
@@ -309,7 +318,7 @@ fn a_stream_continues_after_the_decrees_that_it_has_read() {
         let (sender, outcome) = unsafe { (Box::from_raw(ctx.cast::<mpsc::Sender<_>>()), *outcome) };
         sender.send((outcome.code, outcome.command_count, outcome.position)).unwrap();
     }
-    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let (seen, directory) = (Seen::default(), marked_directory());
     let replica = start(&application(&seen), &directory, ("stream_memory", "1 MiB")).unwrap();
     let mut from = rsl_position { decree: 1, index: 0 };
     for _ in 0..3 {
@@ -364,7 +373,7 @@ fn subscribe(replica: *const rsl_replica, from: Option<&rsl_position>) -> (Vec<C
 
 #[test]
 fn a_subscription_continues_after_any_command_of_a_long_batch() {
-    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let (seen, directory) = (Seen::default(), marked_directory());
     let replica = start(&application(&seen), &directory, USUAL).unwrap();
     assert_eq!(outcome(&begin(|| (), |ctx| write(replica, b"before", ctx))).0, RSL_OUTCOME_OK);
     let (_, first) = subscribe(replica, None);
@@ -412,7 +421,7 @@ fn a_cancellation_ends_one_of_many_reads_and_its_function_never_runs() {
     unsafe extern "C" fn count(_: *mut c_void, _: *const c_void) {
         CALLS.fetch_add(1, Ordering::SeqCst);
     }
-    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let (seen, directory) = (Seen::default(), marked_directory());
     let replica = start(&application(&seen), &directory, USUAL).unwrap();
     let held = hold_completions(replica);
     // SAFETY: the handle lives until the end of the test.
@@ -437,9 +446,41 @@ fn a_cancellation_ends_one_of_many_reads_and_its_function_never_runs() {
     assert_eq!(counts(&seen), [0, 1]);
 }
 
+/// [V7-72] The list of release 2.0.0 has the witness too.
+#[test]
+fn the_details_of_the_members_name_the_witness() {
+    type Roles = Vec<(CString, Option<i32>)>;
+    unsafe extern "C" fn plain(ctx: *mut c_void, member: *const rsl_replica_member) {
+        // SAFETY: the context is the test's list, and the library passes a valid member.
+        unsafe { (*ctx.cast::<Roles>()).push((CStr::from_ptr((*member).id).into(), None)) };
+    }
+    unsafe extern "C" fn detailed(ctx: *mut c_void, details: *const rsl_member_details) {
+        // SAFETY: as above.
+        let (roles, id, details) =
+            unsafe { (&mut *ctx.cast::<Roles>(), CStr::from_ptr((*details).member.id), *details) };
+        roles.push((id.into(), Some(details.is_witness)));
+    }
+    let (seen, directory) = (Seen::default(), marked_directory());
+    let [_, _, high, low] = std::process::id().to_be_bytes();
+    let net = format!("127.{high}.{low}");
+    let members = format!("1@{net}.210:21700,2@{net}.211:21700,3@{net}.212:21700/#witness");
+    let directory = ("directory", directory.path().to_str().unwrap());
+    let pairs = [directory, ("id", "1"), ("members", &members), ("lead_priority", "2"), ("compress", "on")];
+    let replica = start_with(&application(&seen), &pairs).unwrap();
+    let mut roles = Roles::new();
+    // SAFETY: it is a handle, and the list outlives the calls.
+    unsafe {
+        assert_eq!(rsl_replica_get_member_details(replica, Some(detailed), (&raw mut roles).cast()), RSL_OK);
+        assert_eq!(rsl_replica_get_members(replica, Some(plain), (&raw mut roles).cast()), RSL_OK);
+        rsl_replica_free(replica);
+    }
+    assert_eq!(roles[..3], [(c"1".into(), Some(0)), (c"2".into(), Some(0)), (c"3".into(), Some(1))]);
+    assert_eq!(roles[5..], [(c"3".into(), None)]);
+}
+
 #[test]
 fn reads_without_a_majority_end_at_their_cancellation_or_at_the_stop() {
-    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let (seen, directory) = (Seen::default(), marked_directory());
     let [_, _, high, low] = std::process::id().to_be_bytes();
     let members = format!("1@127.{high}.{low}.200:21700,2@127.{high}.{low}.201:21700");
     let pairs = [("directory", directory.path().to_str().unwrap()), ("id", "1"), ("members", &members)];
@@ -467,7 +508,7 @@ fn confirmed_reads_wait_for_a_long_batch() {
         drop(MAY_END.lock());
         0
     }
-    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let (seen, directory) = (Seen::default(), marked_directory());
     let slow = rsl_application { apply: Some(wait), ..application(&seen) };
     let replica = start(&slow, &directory, USUAL).unwrap();
     assert_eq!(outcome(&begin(|| (), |ctx| write(replica, b"a", ctx))).0, RSL_OUTCOME_OK);
@@ -509,7 +550,7 @@ fn a_read_under_a_lease_runs_on_the_completion_thread() {
     unsafe extern "C" fn note_thread(_: *mut c_void, _: *const c_void) {
         READERS.lock().push(std::thread::current().name().map(str::to_owned));
     }
-    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let (seen, directory) = (Seen::default(), marked_directory());
     let replica = start(&application(&seen), &directory, ("read_lease", "2s")).unwrap();
     assert_eq!(outcome(&begin(|| (), |ctx| write(replica, b"a", ctx))).0, RSL_OUTCOME_OK);
     for _ in 0..100 {
@@ -524,8 +565,7 @@ fn a_read_under_a_lease_runs_on_the_completion_thread() {
 
 #[test]
 fn a_failure_ends_its_member_and_reaches_its_log_alone() {
-    let (seen, directories) =
-        ([Seen::default(), Seen::default()], [(); 2].map(|()| tempfile::tempdir().unwrap()));
+    let (seen, directories) = ([Seen::default(), Seen::default()], [(); 2].map(|()| marked_directory()));
     let [other, failing] = [0, 1].map(|at| start(&application(&seen[at]), &directories[at], USUAL).unwrap());
     assert_eq!(outcome(&begin(|| (), |ctx| write(failing, b"fail", ctx))).0, RSL_OUTCOME_UNKNOWN);
     assert_eq!(outcome(&begin(|| (), |ctx| write(other, b"a", ctx))).0, RSL_OUTCOME_OK);

@@ -51,7 +51,7 @@ inline void starts() {
 
     // The function that makes a state, and the log, are released after a start that fails.
     const auto held = std::make_shared<int>();
-    Replica first = Replica::start(founder(1, 1)).value();
+    Replica first = Replica::start(marked_founder(1, 1)).value();
     {
         rsl::Settings settings = founder(1, 1, "file/data");
         std::ofstream(scratch / "file") << "no directory";
@@ -67,7 +67,7 @@ inline void starts() {
 
 inline void commands() {
     Entries entries;
-    const Replica bank = Replica::start(entries.in(founder(1, 1), rsl::Level::Info)).value();
+    const Replica bank = Replica::start(entries.in(marked_founder(1, 1), rsl::Level::Info)).value();
     CHECK(FAILS(Invalid, "no such form", bank.write({Order::Unwritable, 1})).is_not_executed());
     CHECK(FAILS(Invalid, "no such order", bank.write({Order::Unreadable, 1})).is_not_executed());
     CHECK(!FAILS(AnswerLost, "no such total", bank.write({Order::BadAnswer, 0})).is_not_executed());
@@ -83,7 +83,7 @@ inline void commands() {
 
 inline void exceptions() {
     for (const auto& [kind, words] : {std::pair(Order::Throw, "the vault is on fire"), std::pair(Order::ThrowNumber, "no std::exception")}) {
-        const Replica bank = Replica::start(founder(1, 1, std::string(1, kind))).value();
+        const Replica bank = Replica::start(marked_founder(1, 1, std::string(1, kind))).value();
         bank.write(add(1)).get();
         CHECK(!FAILS(Unknown, "", bank.write({kind, 0})).is_not_executed());
         const std::string why = FAILS(Failed, words, bank.ended()).what();
@@ -95,7 +95,7 @@ inline void exceptions() {
     }
 
     // A store that fails ends its member after a rollback.
-    const auto leases = rsl::Replicated<Leases>::start(founder(1, 1, "leases")).value();
+    const auto leases = rsl::Replicated<Leases>::start(marked_founder(1, 1, "leases")).value();
     leases.write(3600000).get();
     Leases::fails_to_commit = true;
     CHECK(!leases.write(3600000).result());

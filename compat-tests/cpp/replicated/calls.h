@@ -10,7 +10,7 @@
 
 inline void results() {
     Entries entries;
-    const Replica bank = Replica::start(entries.in(founder(1, 1))).value();
+    const Replica bank = Replica::start(entries.in(marked_founder(1, 1))).value();
     CHECK(bank.write(add(5)).get().value == 5);
     std::future<Total> future = bank.write(add(1)).future();
     CHECK(future.get().value == 6);
@@ -76,7 +76,7 @@ inline void results() {
 inline void end_comes_last() {
     constexpr int count = 500;
     std::atomic<int> answered{0};
-    const Replica bank = Replica::start(founder(1, 1)).value();
+    const Replica bank = Replica::start(marked_founder(1, 1)).value();
     bank.write(add(0)).get();
     std::promise<int> at_the_end;
     bank.ended().then([&](rsl::Result<void>) { at_the_end.set_value(answered); });
@@ -95,7 +95,7 @@ inline void end_comes_last() {
 inline void end_follows_reads() {
     constexpr int count = 100;
     std::atomic<int> completed{0};
-    const Replica bank = Replica::start(founder(1, 1)).value();
+    const Replica bank = Replica::start(marked_founder(1, 1)).value();
     bank.write(add(0)).get();
     std::promise<int> at_the_end;
     bank.ended().then([&](rsl::Result<void>) { at_the_end.set_value(completed); });
@@ -113,7 +113,7 @@ inline void end_follows_reads() {
 
 inline void slow_reads() {
     Entries entries;
-    const Replica bank = Replica::start(entries.in(founder(1, 1))).value();
+    const Replica bank = Replica::start(entries.in(marked_founder(1, 1))).value();
     bank.ready().get();
     // The reads would take two minutes, but hurry once the write has its answer.
     constexpr int count = 6000;
@@ -138,7 +138,7 @@ inline void destruction() {
     int answered = 0;
     std::future<void> ended;
     {
-        const Replica bank = Replica::start(founder(1, 1)).value();
+        const Replica bank = Replica::start(marked_founder(1, 1)).value();
         bank.write(add(0)).get();
         ended = bank.ended().future();
         static std::mutex mutex;
@@ -153,7 +153,7 @@ inline void destruction() {
     ended.get();
 
     // Without a majority no call can succeed, and each of them is completed all the same.
-    auto lonely = std::make_unique<Replica>(Replica::start(founder(1, 3, "lonely")).value());
+    auto lonely = std::make_unique<Replica>(Replica::start(marked_founder(1, 3, "lonely")).value());
     CHECK(FAILS(NotTaken, "", lonely->write(add(1), 0ms)).is_not_executed());
     CHECK(!lonely->health()->is_ready && !lonely->health()->needs_restart && !lonely->health()->why.empty());
     auto write = lonely->write(add(1), 1h), once = lonely->write_once({1, 1}, add(1), std::chrono::milliseconds::max());
@@ -185,8 +185,8 @@ inline void repeat_write(const Replica& bank, int& left) {
 
 // Everyday mistakes end in an error, and not in a hang or a crash.
 inline void mistakes() {
-    FAILS(Stale, "no state of the set", Replica::start(founder(1, 3, "alone")).value().read_local(total_of));
-    const Replica bank = Replica::start(founder(1, 1)).value();
+    FAILS(Stale, "no state of the set", Replica::start(marked_founder(1, 3, "alone")).value().read_local(total_of));
+    const Replica bank = Replica::start(marked_founder(1, 1)).value();
     CHECK(bank.write_once({1, 1}, add(1)).get().value == 1);
     CHECK(FAILS(OtherCommand, "another command", bank.write_once({1, 1}, add(2))).advice() == rsl::Advice::Refused);
 #ifndef _WIN32
@@ -241,6 +241,7 @@ inline void all_calls_fail(const Replica& bank) {
     FAILS(Stopped, "", bank.cancel_member_change());
     FAILS(Stopped, "", bank.transfer_leadership());
     FAILS(Stopped, "", bank.transfer_leadership_to("2"));
+    FAILS(Stopped, "", bank.finish_upgrade());
     FAILS(Stopped, "", bank.checkpoint());
     FAILS(Stopped, "", bank.backup(scratch / "backup"));
     THROWS(Stopped, "", bank.write(add(1)).future().get());
@@ -248,7 +249,7 @@ inline void all_calls_fail(const Replica& bank) {
 }
 
 inline void stopped() {
-    Replica first = Replica::start(founder(1, 1)).value();
+    Replica first = Replica::start(marked_founder(1, 1)).value();
     auto call = first.write(add(1));
     Replica second = std::move(first);
     all_calls_fail(first);
@@ -315,7 +316,7 @@ inline Task await(rsl::Call<void> call, std::atomic<int>& resumed) {
 inline void coroutines() {
     std::atomic<int> resumed{0};
     {
-        const Replica bank = Replica::start(founder(1, 1)).value();
+        const Replica bank = Replica::start(marked_founder(1, 1)).value();
         bank.ready().get();
 
         // The completion arrives between await_ready and await_suspend. Nobody would resume a coroutine that suspended then.

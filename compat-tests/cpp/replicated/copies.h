@@ -1,4 +1,4 @@
-// rsl::SavedCopy, and the runs in which serialize writes a text [V7-60].
+// rsl::SavedCopy, and the runs in which RSL_FIELDS writes a text [V7-60].
 #pragma once
 
 #include "types.h"
@@ -10,7 +10,7 @@ struct SharedText {
     using Snapshot = rsl::SavedCopy;
 
     Answer apply(Command number) { return text->append(number % 20, static_cast<char>(number % 128)).size(); }
-    template <class Archive> void serialize(Archive& archive) { archive(*text); }
+    template <class Archive> void serialize_unchecked(Archive& archive) { archive(*text); }
 
     std::shared_ptr<std::string> text = std::make_shared<std::string>();
 };
@@ -21,15 +21,18 @@ struct OwnFormat : SharedText {
     void load(std::istream& in) { text->assign(std::istreambuf_iterator<char>(in), {}); }
 };
 
-template <class State> std::string copy_before_a_command(State& state) {
+template <class State> std::string copy_before_a_command(const std::string& text) {
     using Application = rsl::detail::Application<State, rsl::detail::Construct<State>>;
     const rsl_application table = Application::table({}, std::make_shared<const rsl::detail::Log>(), rsl::Level::Error);
-    void* taken = nullptr;
-    CHECK(table.snapshot(&state, &taken) == 0);
-    state.apply(1);
+    void *held = nullptr, *taken = nullptr;
+    CHECK(table.create(table.ctx, nullptr, &held) == 0);
+    *Application::own(held).text = text;
+    CHECK(table.snapshot(held, &taken) == 0);
+    Application::own(held).apply(1);
     std::ostringstream out;
     (*static_cast<rsl::detail::Blocks*>(taken))(out);
     table.destroy_snapshot(taken);
+    table.destroy(held);
     table.release(table.ctx);
     return out.str();
 }
@@ -42,11 +45,8 @@ inline void copies() {
         CHECK(saved(text) == saved(std::deque<char>(text.begin(), text.end())));
         SharedText listed;
         *listed.text = text;
-        const std::string expected = saved(listed);
-        CHECK(copy_before_a_command(listed) == expected);
-        OwnFormat own;
-        *own.text = text;
-        CHECK(copy_before_a_command(own) == text);
+        CHECK(copy_before_a_command<SharedText>(text) == saved(listed) + rsl::detail::encode_layout(rsl::detail::layout_of(listed)));
+        CHECK(copy_before_a_command<OwnFormat>(text) == text);
     }
     const auto draw = [](std::uint64_t number) { return number; };
     rsl::TestSet<SharedText>(3).shake(1, 0, draw, [](const SharedText& state) { return std::to_string(digest_of(state)); });

@@ -26,7 +26,7 @@ inline void in_a_daemon() {
     const pid_t service = fork();
     if (service == 0) {
         for (int unused : {0, 1, 2, ends[1]}) close(unused);
-        std::thread(serve_and_die, std::ref(*new Replica(Replica::start(founder(1, 1)).value())), ends[0]).detach();
+        std::thread(serve_and_die, std::ref(*new Replica(Replica::start(marked_founder(1, 1)).value())), ends[0]).detach();
         pthread_exit(nullptr);
     }
     int status = -1;

@@ -8,7 +8,8 @@
 #include "calls.h"
 #include "copies.h"
 #include "daemon.h"
-#include "omissions.h"
+#include "field_lists.h"
+#include "layouts.h"
 #include "sets.h"
 #include "types.h"
 #include "upgrades.h"
@@ -22,9 +23,9 @@ int main(int count, char** words) {
         {"stopped", stopped}, {"writes", writes},   {"stream", stream},     {"versions", versions},     {"destruction", destruction},
         {"members", members}, {"backups", backups}, {"on_disk", on_disk},   {"shake", shake},           {"builds", builds},
         {"upgrades", upgrades}, {"copies", copies}, {"slow_reads", slow_reads}, {"end_comes_last", end_comes_last},
-        {"end_follows_reads", end_follows_reads},
+        {"end_follows_reads", end_follows_reads}, {"held_upgrade", held_upgrade}, {"witness", witness},
         {"mistakes", mistakes}, {"web", web}, {"types", types}, {"kept", kept_directories}, {"deep", deepest_state},
-        {"omissions", omissions}, {"time", advanced_time},
+        {"field_lists", field_lists}, {"layouts", layouts}, {"time", advanced_time},
 #ifdef __linux__
         {"daemon", in_a_daemon},
 #endif

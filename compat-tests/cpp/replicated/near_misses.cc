@@ -1,4 +1,4 @@
-// States that must not compile. The comment on each one has the words of the assertion that has to refuse it.
+// States and lists that must not compile. The comment on each one has the words of the error that has to refuse it.
 #include <rsl_replicated.h>
 
 // It is right, and has what could be taken for a mistake.
@@ -71,14 +71,48 @@ STATE(Y, : Disk { using Snapshot = rsl::SavedCopy; });                         /
 STATE(Z, : Base { static rsl::DigestChange digest_changed_in_service_version(); });  // refused: needs service_version
 struct Derivable {
     virtual ~Derivable();
-    template <class Archive> void serialize(Archive&) {}
+    RSL_FIELDS()
 };
 template <class T> struct Holds {
-    template <class Archive> void serialize(Archive& archive) { archive(value); }
+    RSL_FIELDS(value)
     T value;
 };
 template <class T> bool is_blank = rsl::detail::is_blank<false>(Holds<T>{});
 inline bool long_double = is_blank<long double>;                               // refused: a long double
 inline bool shared = is_blank<std::unique_ptr<Derivable>>;                     // refused: the derived part
 inline bool plain = is_blank<Plain>;                                           // refused: a value needs the member
+struct Extended : std::map<int, int> { int sum; };
+inline bool extended = is_blank<Extended>;                                     // refused: adds to a container
+
+#define LISTED(name, ...) \
+    struct name __VA_ARGS__; \
+    inline void list(const name& value) { rsl::detail::each_value(value, rsl::detail::Ignore()); }
+#define BY_HAND(function) template <class Archive> void function(Archive&) {}
+
+struct Listed { RSL_FIELDS(a) int a; };
+struct Unchecked { BY_HAND(serialize_unchecked) };
+inline int stranger, outsider;
+template <class T> struct Generic { RSL_FIELDS(a, b) T a, b, c; };
+template <class T> struct Tied { RSL_FIELDS(a) T a, b; };
+template <class T> struct std::tuple_size<Tied<T>> : std::integral_constant<std::size_t, 1> {};
+template <class T> struct std::tuple_element<0, Tied<T>> { using type = T; };
+template <std::size_t, class T> T get(const Tied<T>&);
+inline bool in_template = is_blank<Generic<int>>;                              // refused: only 2 names
+inline bool as_tuple = is_blank<Tied<int>>;                                    // refused: a std::tuple_size
+LISTED(Forgets, { Forgets(); RSL_FIELDS(a) private: int a, b; })               // refused: only 1 name
+LISTED(NamesNone, { RSL_FIELDS() char a; })                                    // refused: has to name each field
+LISTED(Twice, { RSL_FIELDS(twice, RSL_SKIP(twice)) int twice, b; })            // refused repeatedly: rslFieldtwice
+LISTED(OfGlobal, { RSL_FIELDS(stranger) int a; })                              // refused repeatedly: stranger
+LISTED(SkipsGlobal, { RSL_FIELDS(RSL_SKIP(outsider)) int a; })                 // refused: RSL_SKIP names what is no field: outsider
+LISTED(OfStatic, { RSL_FIELDS(b) int a; static int b; })                       // refused: RSL_FIELDS names what is no field: b
+LISTED(SkipsStatic, { RSL_FIELDS(RSL_SKIP(b)) int a; static int b; })          // refused: RSL_SKIP names what is no field: b
+LISTED(SkipsFunction, { RSL_FIELDS(RSL_SKIP(c)) int a; void c(); })            // refused: RSL_SKIP names what is no field: c
+LISTED(SkipsEnumerator, { RSL_FIELDS(RSL_SKIP(d)) int a; enum { d }; })        // refused: RSL_SKIP names what is no field: d
+LISTED(WithBase, : Listed { RSL_FIELDS(b) int b; })                            // refused: non-static data members
+LISTED(Inherits, : Listed { int b; })                                          // refused: only inherits RSL_FIELDS
+LISTED(InheritsBoth, : Listed, Unchecked {})                                   // refused: only inherits RSL_FIELDS
+LISTED(HasBoth, { RSL_FIELDS() BY_HAND(serialize_unchecked) })                 // refused: either RSL_FIELDS or
+LISTED(Written, { BY_HAND(serialize) })                                        // refused: replace serialize by RSL_FIELDS(
+LISTED(HidesMacro, : Listed { BY_HAND(serialize) })                            // refused: replace serialize by RSL_FIELDS(
+LISTED(HalfRenamed, : Unchecked { BY_HAND(serialize) })                        // refused: replace serialize by RSL_FIELDS(
 #endif

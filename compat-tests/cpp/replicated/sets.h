@@ -66,7 +66,7 @@ struct HourLease {
         if (ends && *ends <= now) ends.reset();
     }
     std::optional<rsl::Time> alarm() const { return ends; }
-    template <class Archive> void serialize(Archive& archive) { archive(ends); }
+    RSL_FIELDS(ends)
 
     std::optional<rsl::Time> ends;
 };
@@ -113,7 +113,7 @@ inline void stream() {
 inline void versions() {
     Bank::build = 1;
     {
-        const Replica old = Replica::start(founder(1, 1)).value();
+        const Replica old = Replica::start(marked_founder(1, 1)).value();
         old.write(add(4)).get();
         CHECK(soon([&] { return old.progress()->version == 1; }));
         CHECK(FAILS(TooEarly, "needs version 2", old.write({Order::Double, 0})).is_not_executed());
@@ -121,7 +121,8 @@ inline void versions() {
     Bank::build = 2;
     {
         const Replica bank = Replica::start(founder(1, 1)).value();
-        CHECK(soon([&] { return bank.version().value() == 2; }));
+        bank.finish_upgrade().get();
+        CHECK(bank.version().value() == 2);
         CHECK(bank.write({Order::Double, 0}).get().value == 8 && bank.read(&Bank::version).get() == 2);
     }
     // This build has another digest, which it must declare.
@@ -132,15 +133,33 @@ inline void versions() {
     }
     Bank::digest_changed_in = 3;
     const Replica declared = Replica::start(founder(1, 1)).value();
+    declared.finish_upgrade().get();
     CHECK(soon([&] { return declared.progress()->version == 3; }));
     CHECK(declared.read(total_of).get() == 8);
+}
+
+// The witness itself is a process of the tool, and does not run here.
+inline void witness() {
+    const std::string full = "1@" + address(1) + ",2@" + address(2), all = full + ",3@" + address(3);
+    const auto start = [&](int id, const char* priority) {
+        rsl::Settings settings = marked_founder(id, 0).set("members", all + "/#witness").set("wait_for_all_founders", "off");
+        return Replica::start(settings.set("lead_priority", priority).set("compress", "on")).value();
+    };
+    const Replica first = start(1, "0"), second = start(2, "2");
+    first.write(add(3)).get();
+    CHECK(soon([&] { return second.progress()->is_leader; }));
+    // A list without the mark leaves the role as it is.
+    first.set_members(all).get();
+    const std::vector<rsl::Member> members = first.members().value();
+    CHECK(members.size() == 3 && !members[0].is_witness && !members[1].is_witness && members[2].is_witness && members[2].is_voting);
+    FAILS(Failed, "cannot change between a witness", first.set_members(full + "/#witness,3@" + address(3)));
 }
 
 inline void members() {
     const auto joiner = [](int id) {
         return Replica::start(founder(id, 0).set("address", address(id)).set("client_address", "http://" + std::to_string(id))).value();
     };
-    auto first = std::make_unique<Replica>(Replica::start(founder(1, 1)).value());
+    auto first = std::make_unique<Replica>(Replica::start(marked_founder(1, 1)).value());
     first->write(add(3)).get();
     const Replica second = joiner(2), third = joiner(3);
     first->add_member("2", address(2)).get();
@@ -193,7 +212,7 @@ inline void backups() {
     rsl::Position wrong;
     {
         std::locale::global(std::locale(std::locale::classic(), new Grouping));
-        const Replica bank = Replica::start(founder(1, 1)).value();
+        const Replica bank = Replica::start(marked_founder(1, 1)).value();
         bank.write(add(1234)).get();
         CHECK(fs::file_size(bank.checkpoint().get()) > Bank::filler().size());
         bank.backup(file).get();
@@ -233,6 +252,7 @@ inline void on_disk() {
         settings.set("store", (scratch / "shared").string());
         return rsl::Replicated<Leases>::start(settings);
     };
+    rsl::init_directory(scratch / "first" / "1").value();
     {
         const auto first = sharing("first").value();
         FAILS(Failed, "the store is in use", sharing("second"));
@@ -264,7 +284,7 @@ inline void on_disk() {
 enum class Role { Editor, Reader };
 
 struct Grant {
-    template <class Archive> void serialize(Archive& archive) { archive(user, role, share); }
+    RSL_FIELDS(user, role, share)
     std::string user;
     Role role = Role::Editor;
     double share = 0;
@@ -278,7 +298,7 @@ struct Shop {
         last = {grant.share + last.first, grant.role};
         return --debt;
     }
-    template <class Archive> void serialize(Archive& archive) { archive(grants, last, debt, since); }
+    RSL_FIELDS(grants, last, debt, since)
     std::unordered_map<std::string, std::vector<Grant>> grants;
     std::pair<double, std::optional<Role>> last;
     int debt = 0;
@@ -286,12 +306,13 @@ struct Shop {
 };
 
 struct LaterShop : Shop {
-    template <class Archive> void serialize(Archive& archive) { archive(grants, last, debt, since, added); }
+    template <class Archive> void serialize_unchecked(Archive& archive) { archive(grants, last, debt, since, added); }
     std::array<bool, 2> added{};
 };
 
 struct ForgetfulShop : Shop {
     Answer apply(const Grant& grant) { return Shop::apply({grant.user, Role::Editor, grant.share}); }
+    RSL_FIELDS(grants, last, debt, since)
 };
 
 struct LossyTill {

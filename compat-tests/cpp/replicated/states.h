@@ -65,7 +65,18 @@ inline std::string address(int id) { return "127.0.0.1:" + ports.at(id - 1); }
 inline rsl::Settings founder(int id, int count, const std::string& directory = "data") {
     std::string members;
     for (int other = 1; other <= count; ++other) members += std::to_string(other) + "@" + address(other) + ",";
-    return {{"directory", (scratch / directory).string()}, {"id", std::to_string(id)}, {"members", members}};
+    rsl::Settings settings{{"directory", (scratch / directory).string()}, {"id", std::to_string(id)}, {"members", members}};
+#ifdef _WIN32
+    // Windows does not tell which user calls.
+    settings.set("trust_network", "on");
+#endif
+    return settings;
+}
+
+// The same for its first start, before which an operator runs `rsl init`.
+inline rsl::Settings marked_founder(int id, int count, const std::string& directory = "data") {
+    rsl::init_directory(scratch / directory / std::to_string(id)).value();
+    return founder(id, count, directory);
 }
 
 // A command with a codec of its own.

@@ -47,19 +47,19 @@ template <class T> bool works(const T& value) {
 }
 
 template <int count> struct Limits {
-    template <class Archive> void serialize(Archive& archive) {
+    template <class Archive> void serialize_unchecked(Archive& archive) {
         for (std::size_t at = 0; at < count; ++at) archive(values[at]);
     }
     std::array<int, 12> values{100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100};
 };
 
 struct Tree {
-    template <class Archive> void serialize(Archive& archive) { archive(children); }
+    RSL_FIELDS(children)
     std::map<std::string, Tree> children;
 };
 
 struct Link {
-    template <class Archive> void serialize(Archive& archive) { archive(value, next); }
+    RSL_FIELDS(value, next)
     int value = 0;
     std::unique_ptr<Link> next;
 };
@@ -67,7 +67,7 @@ struct Link {
 enum class Side : char { Left, Right };
 
 struct Drawn {
-    template <class Archive> void serialize(Archive& archive) { archive(wide, share, text, either, times, tags, nested); }
+    RSL_FIELDS(wide, share, text, either, times, tags, nested)
     auto all() const { return std::tie(wide, share, text, either, times, tags, nested); }
     bool operator==(const Drawn& other) const { return all() == other.all(); }
 
@@ -189,7 +189,7 @@ inline void deepest_state() {
     pthread_attr_t small;
     CHECK(pthread_attr_init(&small) == 0 && pthread_attr_setstacksize(&small, 1 << 20) == 0 && pthread_setattr_default_np(&small) == 0);
 #endif
-    const Replica bank = Replica::start(founder(1, 1)).value();
+    const Replica bank = Replica::start(marked_founder(1, 1)).value();
     bank.ready().get();
     const auto save_and_load = [](const Bank&) {
         Tree tree;
@@ -204,7 +204,7 @@ inline void deepest_state() {
 }
 
 struct Basket {
-    template <class Archive> void serialize(Archive& archive) { archive(items); }
+    RSL_FIELDS(items)
     std::unordered_set<std::string> items;
 };
 
@@ -215,16 +215,20 @@ struct Pantry {
         for (const auto& item : basket.items) ++stock[item];
         return ++baskets;
     }
-    template <class Archive> void serialize(Archive& archive) { archive(stock, baskets, spare); }
+    RSL_FIELDS(stock, baskets, spare)
     std::map<std::string, int> stock;
     std::uint64_t baskets = 0;
     double spare = 0;
 };
 
 // rsl-core/tests/directories/README.md says how the directory was made [V7-61].
-inline void open_kept(const char* name) {
+inline void copy_kept(const char* name) {
     fs::create_directory(scratch / name);
     fs::copy(fs::path(__FILE__).parent_path() / "../../../rsl-core/tests/directories" / name, scratch / name / "1");
+}
+
+inline void open_kept(const char* name) {
+    copy_kept(name);
     const auto member = rsl::Replicated<Pantry>::start(founder(1, 1, name)).value();
     member.ready().get();
     Basket basket;

@@ -1,4 +1,5 @@
-// The mistakes that no running member can see, and that the tests of docs/SERVICES.md find [V7-60].
+// The mistakes that no running member can see, and that the tests of docs/SERVICES.md find [V7-60]. And the
+// hold, which leaves a way back from them.
 #pragma once
 
 #include "sets.h"
@@ -12,19 +13,18 @@ struct OrderBook {
     struct Command {
         int stage = 0, count = 0;
         bool is_valid = true, is_gift = false;
-        template <class Archive> void serialize(Archive& archive) {
+        template <class Archive> void serialize_unchecked(Archive& archive) {
             archive(stage);
             if (change != OrderChange::DropsValue) archive(count);
             if (change == OrderChange::AppendsTrue) archive(is_valid);
             if (change == OrderChange::AppendsZero) archive(is_gift);
-            rsl::skip(archive, count, is_valid, is_gift);
         }
     };
     using Answer = void;
     static std::uint32_t service_version() { return change == OrderChange::None ? 1 : 2; }
     static std::uint32_t required_version(const Command& order) { return order.is_gift ? 2 : 0; }
     void apply(const Command& order) { orders.push_back(order); }
-    template <class Archive> void serialize(Archive& archive) { archive(orders); }
+    RSL_FIELDS(orders)
     std::string view() const {
         std::string text;
         for (const Command& order : orders) text += !order.is_valid ? "void " : order.stage == paid() ? "paid " : "open ";
@@ -75,4 +75,38 @@ inline void upgrades() {
     const auto amount = [](std::uint64_t random) { return random % 1000; };
     const auto cents = [](const TillWithSavedDigest& till) { return till.cents; };
     THROWS(Failed, "`load` does not undo `save`", rsl::TestSet<TillWithSavedDigest>(3).shake(1, 0, amount, cents));
+}
+
+// [V7-53]
+inline void held_upgrade() {
+    std::optional<Replica> set[3];
+    const auto all = [&](auto holds) {
+        return soon([&] { return holds(*set[0]) && holds(*set[1]) && holds(*set[2]); });
+    };
+    const auto has_version_1 = [](const Replica& member) { return member.version().value() == 1; };
+    const auto restart = [&](int id, std::uint32_t build) {
+        set[id - 1].reset();
+        Bank::build = build;
+        set[id - 1] = Replica::start(founder(id, 3)).value();
+        CHECK(all([](const Replica& member) { return member.health()->is_ready; }));
+    };
+    Bank::build = 1;
+    for (int id : {1, 2, 3}) set[id - 1] = Replica::start(marked_founder(id, 3)).value();
+    set[0]->write(add(4)).get();
+    CHECK(all(has_version_1));
+
+    for (int id : {1, 2, 3}) restart(id, 2);
+    // Without the hold, the version would rise within a second.
+    std::this_thread::sleep_for(3s);
+    CHECK(FAILS(TooEarly, "waits for `rsl finish-upgrade`", set[0]->write({Order::Double, 0})).is_not_executed());
+
+    restart(3, 1);
+    CHECK(set[2]->read(total_of).get() == 4);
+    FAILS(TooEarly, "needs version 2", set[0]->finish_upgrade());
+    CHECK(all(has_version_1));
+
+    restart(3, 2);
+    set[2]->finish_upgrade().get();
+    CHECK(set[2]->write({Order::Double, 0}).get().value == 8);
+    CHECK(all([](const Replica& member) { return member.version().value() == 2; }));
 }

@@ -39,7 +39,7 @@ inline Task write_on(loop::Executor on, const Replica& bank, std::thread::id& re
 
 // No call can succeed without a majority, so only a cancellation frees the function of one.
 inline void limits_and_cancelled_waits() {
-    rsl::Settings settings = founder(1, 3, "lonely");
+    rsl::Settings settings = marked_founder(1, 3, "lonely");
     settings.set("read_timeout", "1 h").set("queue_limit", "1000").set("max_message_size", "1 MiB");
     const Replica bank = Replica::start(settings).value();
     const auto held = std::make_shared<int>();
@@ -66,7 +66,7 @@ inline void limits_and_cancelled_waits() {
 
 inline void web() {
     limits_and_cancelled_waits();
-    CHECK(FAILS(Stale, "recent enough", Replica::start(founder(1, 3, "alone")).value().read_recent(1h, total_of)).advice() == rsl::Advice::Retry);
+    CHECK(FAILS(Stale, "recent enough", Replica::start(marked_founder(1, 3, "alone")).value().read_recent(1h, total_of)).advice() == rsl::Advice::Retry);
     rsl::TestSet<Bank> set(3, {{"key_memory", "512 B"}});
     const std::uint32_t leader = set.leader();
     const Replica &bank = set.member((leader + 1) % 3), &other = set.member((leader + 2) % 3);

@@ -125,6 +125,7 @@ static void TheStoreOfAnotherSetIsRefused(const std::string& directory, char** p
         CounterWithId& only = sets[i];
         only.store = directory + "/store-only" + std::to_string(i);
         only.UseRSLNewServiceDefaults();
+        CHECK(Extensions::InitDirectory((directory + "/alone/only" + std::to_string(i)).c_str()));
         CHECK(only.SetRSLStateOnDisk(&only) && Hex(only.GetRSLSetId()) == none);
         CHECK(Eventually([&] { return start(i); }) && Hex(only.atLoad) == none);
         CHECK(Eventually([&] { return (ids[i] = Hex(only.GetRSLSetId())) != none; }));
@@ -187,6 +188,7 @@ int main(int argc, char** argv) {
         nodes.Append(TestNode(std::to_string(i).c_str(), atoi(argv[i + 2])));
         members[i].store = std::string(argv[1]) + "/store" + std::to_string(i);
         members[i].UseRSLNewServiceDefaults();
+        CHECK(Extensions::InitDirectory((std::string(argv[1]) + "/" + std::to_string(i)).c_str()));
         CHECK(members[i].SetRSLStateOnDisk(&members[i]));
     }
     const auto start = [&](size_t i) {

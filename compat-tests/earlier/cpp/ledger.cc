@@ -1,4 +1,4 @@
-// A ledger whose lines ../rust/ledger.rs describes. RSL_1_5 is defined for release 1.5.0.
+// A ledger whose lines ../rust/ledger.rs describes.
 #include <iostream>
 #include <map>
 #include <optional>
@@ -8,8 +8,16 @@
 
 #include <rsl_replicated.h>
 
+// Release 2.0.0 has a list by hand in place of the macro, and leaves a skipped field out of it.
+#ifdef RSL_FIELDS
+#define AND_SKIP(name) , RSL_SKIP(name)
+#else
+#define RSL_FIELDS(...) template <class Archive> void serialize(Archive& archive) { archive(__VA_ARGS__); }
+#define AND_SKIP(name)
+#endif
+
 struct Payment {
-    template <class Archive> void serialize(Archive& archive) { archive(amount, names); }
+    RSL_FIELDS(amount, names)
 
     std::uint64_t amount = 0;
     std::vector<std::string> names;
@@ -18,7 +26,7 @@ struct Payment {
 enum class Size { None, Small, Large };
 
 struct Account {
-    template <class Archive> void serialize(Archive& archive) { archive(balance, last); }
+    RSL_FIELDS(balance, last)
 
     std::uint64_t balance = 0;
     Size last = Size::None;
@@ -41,7 +49,7 @@ struct Ledger {
         return accounts.at(payment.names.at(0)).balance;
     }
 
-    template <class Archive> void serialize(Archive& archive) { archive(accounts, vouchers, greeting, steps, thirds); }
+    RSL_FIELDS(accounts, vouchers, greeting, steps, thirds AND_SKIP(index))
 
     std::string show() const {
         std::ostringstream text;
@@ -91,11 +99,7 @@ static std::string answer(const Member& member, const std::string& line) {
     }
     std::string word;
     words >> word;
-#ifdef RSL_1_5
-    if (verb == "keyed") return std::to_string(member.write_with_key(word, std::chrono::hours(1), read_payment(words)).get());
-#else
     if (verb == "keyed") return std::to_string(member.write_idempotent(word, line, std::chrono::hours(1), read_payment(words)).get());
-#endif
     if (verb == "once") return std::to_string(member.write_once({1, std::stoull(word)}, read_payment(words)).get());
     if (verb == "find") return member.read([word](const Ledger& ledger) { return ledger.find(word); }).get() ? "true" : "false";
     throw std::invalid_argument("no such request: " + line);

@@ -1,4 +1,4 @@
-// A ledger whose lines ../rust/ledger.rs describes. RSL_1_5 is defined for release 1.5.0.
+// A ledger whose lines ../rust/ledger.rs describes.
 // It also takes the line `cache`, which says whether the cached balance of all payments is right.
 using System.Globalization;
 using System.Text;
@@ -36,12 +36,8 @@ async Task<object> Answer(string[] words)
         case ["pay", string amount, .. string[] names]:
             return await member.WriteAsync(new Payment(long.Parse(amount), names));
         case ["keyed", string key, string amount, .. string[] names]:
-#if RSL_1_5
-            return await member.WriteWithKeyAsync(key, TimeSpan.FromHours(1), new Payment(long.Parse(amount), names));
-#else
             byte[] request = Encoding.UTF8.GetBytes(string.Join(' ', words));
             return await member.WriteIdempotentAsync(key, request, TimeSpan.FromHours(1), new Payment(long.Parse(amount), names));
-#endif
         case ["once", string number, string amount, .. string[] names]:
             return await member.WriteOnceAsync(new RequestId(1, ulong.Parse(number)), new Payment(long.Parse(amount), names));
         case ["show"]:

@@ -151,7 +151,7 @@ impl Application for State {
         names.first().map_or(0, |name| self.balances.by_name[name])
     }
 
-    state_helper!(State);
+    rsl_core::serde_state!(State);
 }
 
 impl Ledger for State {

@@ -12,7 +12,7 @@
 use rsl_core::replicated::{Application, Replicated, RequestId, StoreResult, WriteError};
 use serde::{Deserialize, Serialize};
 
-use crate::{TIMEOUT, helpers};
+use crate::{RETENTION, TIMEOUT};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Payment {
@@ -52,7 +52,10 @@ pub(crate) async fn answer<L: Ledger>(member: &Replicated<L>, words: &[&str]) ->
             outcome(member.write_anywhere(&payment(amount, names)?, TIMEOUT).await)
         }
         ["keyed", key, amount, names @ ..] => {
-            outcome(helpers::write_keyed(member, key, &words.join(" "), &payment(amount, names)?).await)
+            let request = words.join(" ");
+            outcome(
+                member.write_idempotent(key, &request, RETENTION, &payment(amount, names)?, TIMEOUT).await,
+            )
         }
         ["once", number, amount, names @ ..] => {
             let id = RequestId { client: 1, number: number.parse()? };

@@ -1,10 +1,7 @@
-//! The Rust services of the check against release 1.5.0, which `docs/internals/TESTING.md` describes.
+//! The Rust services of the check against the previous release, which `docs/internals/TESTING.md` describes.
 //!
 //! The first argument names a state of the [`ledger`], or a build of the [`shop`]. The others are settings,
 //! as `NAME=VALUE`. Each line of the input gets one line as its answer.
-
-#[macro_use]
-mod helpers;
 
 mod converted;
 mod ledger;
@@ -41,10 +38,7 @@ async fn main() -> StoreResult<()> {
     rsl_core::log::to_stderr(rsl_core::log::Level::INFO)?;
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (service, settings) = arguments.split_first().ok_or("which service?")?;
-    let digest_setting =
-        (service == "3" && helpers::HAS_DIGEST_SETTING).then_some(("digest_since_version", "3"));
-    let named = settings.iter().filter_map(|setting| setting.split_once('='));
-    let settings = Settings::named(named.chain(digest_setting))?;
+    let settings = Settings::named(settings.iter().filter_map(|setting| setting.split_once('=')))?;
     match service.as_str() {
         "skipped" => serve(settings, skipped::State::opening, ledger::answer).await,
         "converted" => serve(settings, converted::State::opening, ledger::answer).await,

@@ -18,7 +18,7 @@
 use rsl_core::replicated::{Application, Replicated, StoreResult, WriteError};
 use serde::{Deserialize, Serialize};
 
-use crate::{RETENTION, TIMEOUT, helpers};
+use crate::{RETENTION, TIMEOUT};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TracedOrder {
@@ -91,7 +91,7 @@ macro_rules! build {
             }
 
             fn digest_changed_in_service_version(&self) -> u32 {
-                if helpers::HAS_DIGEST_SETTING { 0 } else { $changed }
+                $changed
             }
 
             rsl_core::serde_state!($shop, removed: [$($removed),*]);

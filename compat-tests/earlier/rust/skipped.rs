@@ -37,14 +37,19 @@ struct Journal(Vec<u64>, #[serde(skip)] Option<usize>);
 #[derive(Serialize, Deserialize)]
 pub(crate) struct State {
     accounts: BTreeMap<String, Account>,
-    /// The names of the accounts. Only `find` depends on it. `json_state!` leaves the factory's value here.
-    #[serde(skip)]
+    /// The names of the accounts. Only `find` depends on it.
+    #[serde(skip, default = "index_after_load")]
     index: Option<BTreeSet<String>>,
-    // Both helpers reset a skipped field inside each of these.
+    // A load resets a skipped field inside each of these.
     in_list: Vec<Account>,
     in_option: Option<Account>,
     in_box: Box<Account>,
     journal: Journal,
+}
+
+/// `STALE_INDEX` plants the fault that the check's control must find: a load leaves the factory's index.
+fn index_after_load() -> Option<BTreeSet<String>> {
+    std::env::var_os("STALE_INDEX").and_then(|_| State::opening().index)
 }
 
 impl Application for State {
@@ -68,7 +73,7 @@ impl Application for State {
         names.first().map_or(0, |name| self.accounts[name].balance())
     }
 
-    state_helper!(State);
+    rsl_core::serde_state!(State);
 }
 
 impl Ledger for State {

@@ -1,14 +1,25 @@
 //! A program of the samples with its standard input and output.
 
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::native;
+
 /// How long a program may take for a line: an election with the library's defaults takes 10 s.
 const LINE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Runs `rsl init` for these members, as the user of a sample does once. `data` is their data directory.
+///
+/// # Errors
+/// When the tool cannot be built, or refuses.
+pub fn init(data: &Path, ids: &[&str]) -> Result<()> {
+    native::run(Command::new(native::rsl()?).arg("init").args(ids.iter().map(|id| data.join(id))))
+}
 
 /// A running sample; killed when it is dropped.
 #[derive(Debug)]

@@ -17,12 +17,13 @@ fn read(name: impl AsRef<Path>) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The Rust files of the library and the tool without their tests, with each string on one line.
+/// The sources of the library, its C++ layer and the tool without their tests, with each string on one line.
 fn sources() -> Vec<(PathBuf, String)> {
     let root = root();
-    let files = ["rsl-core", "rsl-ffi", "migration"].map(|name| ignore::Walk::new(root.join(name)));
+    let files = ["rsl-core", "rsl-ffi", "migration", "include/rsl_replicated"]
+        .map(|name| ignore::Walk::new(root.join(name)));
     let is_product = |path: &PathBuf| {
-        path.extension().is_some_and(|ending| ending == "rs")
+        path.extension().is_some_and(|ending| ending == "rs" || ending == "h")
             && !path.strip_prefix(&root).unwrap().iter().any(|part| part == "tests" || part == "tests.rs")
     };
     let joined = |text: String| text.split("\\\n").map(str::trim_start).collect::<String>();

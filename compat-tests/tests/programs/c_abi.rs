@@ -399,14 +399,14 @@ fn declarations(text: &str) -> Vec<String> {
     found
 }
 
-/// [CABI-8] Whatever release 1.5.0 declared is still there: functions and constants as they were, structs
+/// [CABI-8] Whatever release 2.0.0 declared is still there: functions and constants as they were, structs
 /// with more fields at their end at most.
 #[test]
 fn the_interface_only_grows() {
     for header in ["rsl_c.h", "rsl_replicated_c.h"] {
         let read =
             |directory: PathBuf| declarations(&std::fs::read_to_string(directory.join(header)).unwrap());
-        let (known, new) = (read(source("abi-1.5")), read(root().join("include")));
+        let (known, new) = (read(source("abi-2.0")), read(root().join("include")));
         assert!(known.iter().filter(|declaration| declaration.ends_with(");")).count() > 40, "{known:?}");
         for declaration in known {
             let same = new.contains(&declaration) || declaration.starts_with("#define RSL_ABI_MINOR");
@@ -425,10 +425,11 @@ fn programs_with_the_headers_of_the_release_run_on_this_library() {
     let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     // As check.c asks for, before the first header. That header's guard keeps today's one out.
     let build = Build::new(Language::C).arg("-D_POSIX_C_SOURCE=200809L");
-    let build = build.arg("-include").arg(source("abi-1.5/rsl_c.h"));
+    let build = build.arg("-include").arg(source("abi-2.0/rsl_c.h"));
+    compat_tests::sample::init(&directory.path().join("new"), &["1"]).unwrap();
     for (name, words) in [
         ("single.c", vec![path("ported"), path("copy.codex"), free_port()]),
-        ("abi-1.5/service.c", vec![path("new"), format!("1@127.0.0.1:{}", free_port())]),
+        ("abi-2.0/service.c", vec![path("new"), format!("1@127.0.0.1:{}", free_port())]),
     ] {
         let program = directory.path().join("program");
         build.program(&[source(name), source("check.c")], debug_library().unwrap(), &program).unwrap();

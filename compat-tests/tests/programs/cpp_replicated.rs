@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use compat_tests::native::{Build, Language, debug_library, root, run, target};
-use compat_tests::sample::Sample;
+use compat_tests::sample::{self, Sample};
 use migration::host::ports::lease;
 
 fn source(name: &str) -> PathBuf {
@@ -66,7 +66,9 @@ tests! {
     a_web_service_has_keys_subscriptions_executors_and_cancellation: "web",
     a_stream_continues_a_read_at_any_member: "stream",
     a_new_command_waits_for_its_version: "versions",
+    an_upgrade_is_held_until_it_is_finished: "held_upgrade",
     members_change_and_a_leader_hands_over: "members",
+    a_witness_is_named_in_its_address_and_a_priority_moves_the_lead: "witness",
     checkpoints_and_backups_restore_the_state: "backups",
     a_state_on_disk_has_time_and_alarms: "on_disk",
     a_lease_with_commands_of_bool_ends_when_the_test_advances_the_time: "time",
@@ -74,7 +76,8 @@ tests! {
     a_struct_saves_itself_and_a_bad_build_is_found: "builds",
     the_test_of_an_upgrade_finds_a_changed_meaning: "upgrades",
     usual_types_and_their_changes_work: "types",
-    a_field_that_serialize_leaves_out_fails_the_start: "omissions",
+    the_macro_gives_the_bytes_of_a_list_by_hand: "field_lists",
+    a_build_that_moves_a_name_does_not_start: "layouts",
     a_saved_copy_sees_no_later_command: "copies",
     the_deepest_state_fits_the_stack_of_a_callback: "deep",
     the_kept_directories_open_and_their_keys_stay_valid: "kept",
@@ -102,7 +105,7 @@ fn every_compiler_takes_all_of_the_header_as_cpp17() {
     compile(17, 0);
 }
 
-/// Each wrong state fails the assertion that its comment names, and nothing else fails.
+/// [V7-60] Each wrong state or list gets the error that its comment names, and nothing else fails.
 #[test]
 fn a_near_miss_does_not_compile() {
     let file = source("replicated/near_misses.cc");
@@ -111,13 +114,20 @@ fn a_near_miss_does_not_compile() {
     for (_, words) in text.lines().filter_map(|line| line.split_once("// refused: ")) {
         *expected.entry(words).or_insert(0) += 1;
     }
+    // Compilers differ in how often they complain about a wrong name.
+    let names = text.lines().filter_map(|line| Some(line.split_once("// refused repeatedly: ")?.1));
+    let repeated: Vec<_> = names.collect();
+    expected.extend(repeated.iter().map(|words| (*words, 1)));
     let mut compiler = Build::new(Language::Cpp(17)).command();
     let said = compiler.args(["-fsyntax-only", "-DMISTAKES"]).arg(file).env("LC_ALL", "C").output().unwrap();
     let said = String::from_utf8_lossy(&said.stderr);
     let mut found = BTreeMap::new();
     for error in said.lines().filter(|line| line.contains("error: ")) {
-        let words = expected.keys().copied().find(|words| error.contains("rsl: ") && error.contains(words));
-        *found.entry(words.unwrap_or(error)).or_insert(0) += 1;
+        // Before its own words, clang repeats the condition of an assertion.
+        let reason = error.split_once("rsl: ").map_or(error, |(_, reason)| reason);
+        let words = expected.keys().copied().find(|words| reason.contains(words)).unwrap_or(error);
+        let count = found.entry(words).or_insert(0);
+        *count = if repeated.contains(&words) { 1 } else { *count + 1 };
     }
     assert_eq!(found, expected);
 }
@@ -151,7 +161,9 @@ fn the_sample_is_short_and_serves_at_every_member() {
     let start = |id: &str| {
         Sample::start(Command::new(&store).arg(directory.path()).args([id, &members.join(",")])).unwrap()
     };
-    let mut set = ["1", "2", "3"].map(start);
+    let ids = ["1", "2", "3"];
+    sample::init(directory.path(), &ids).unwrap();
+    let mut set = ids.map(start);
     set.iter_mut().for_each(|member| drop(member.expect("ready").unwrap()));
     for (member, line, answer) in
         [(0, "set a 1 2", "ok"), (1, "get a", "1 2"), (2, "delete a", "deleted"), (0, "get a", "no such key")]

@@ -92,6 +92,7 @@ fn leader() -> u16 {
 #[ignore = "long: compiles a web server"]
 fn the_http_store_survives_its_leader() {
     let (program, directory) = (built("http-store"), tempfile::tempdir().unwrap());
+    compat_tests::sample::init(&directory.path().join("data"), &["1", "2", "3"]).unwrap();
     let mut members: Vec<Member> = (1..=3).map(|id| Member::start(&program, id, directory.path())).collect();
     for round in 0..3 {
         (1..=3).for_each(|id| put(id, "/keys/colour", &format!("from {id}")));

@@ -18,7 +18,7 @@ use crate::base::{optimised, prerequisites};
 use crate::languages;
 use crate::packages::{dist, nuget};
 use crate::platforms::{arm, guest, macos, windows};
-use crate::suites::{dotnet, earlier, instructions, mutants, sanitize};
+use crate::suites::{containers, dotnet, earlier, instructions, mutants, sanitize};
 
 /// Simulated clusters of each profile, without a budget.
 const SEEDS: u64 = 20_000;
@@ -58,6 +58,7 @@ pub(crate) fn run(Args { minutes, fuzz_seconds, first_seed, only }: Args) -> Res
     let rsl = built_binary("release", "rsl");
     steps.after_build(|| optimised::rsl().map(drop), demos_and_conformance(&rsl));
     steps.run("ageing", || languages::age(100).map(Outcome::check));
+    containers::add_nightly_steps(&mut steps);
     let fuzz_seconds = fuzz_seconds.or(minutes.map(|minutes| minutes.div_ceil(4))).unwrap_or(600);
     for target in fuzz_targets()? {
         steps.run(&format!("fuzz {target}"), || fuzz(&target, fuzz_seconds));

@@ -31,7 +31,7 @@ const SIMULATIONS: [(&str, u32, &str); 9] = [
     (", with many votes in flight", 400, "pipelining"),
     (", with damaged disks", 400, "damage"),
     (", with a minority down", 200, "minority"),
-    (", with and without the limit on writes", 320, "overload"),
+    (", with and without credit", 320, "overload"),
 ];
 
 /// Incremental compilation lengthens a build from scratch, so the run turns it off, unless the caller has set

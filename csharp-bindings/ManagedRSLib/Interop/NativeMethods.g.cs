@@ -26,7 +26,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal const int RSL_EXIT_REASON_FATAL = 2;
         internal const int RSL_CB_DEFAULT_RESOLVE = 1;
         internal const int RSL_ABI_MAJOR = 1;
-        internal const int RSL_ABI_MINOR = 22;
+        internal const int RSL_ABI_MINOR = 23;
         internal const int RSL_REQ_EXCLUSIVE = 1;
         internal const int RSL_REQ_LAST = 2;
         internal const int RSL_SET_ID_SIZE = 16;

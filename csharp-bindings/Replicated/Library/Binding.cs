@@ -1,6 +1,7 @@
 // Converts the typed commands and answers of a state to and from the bytes of the C ABI.
 
 using System.Buffers;
+using Rsl.Comparing;
 using Rsl.Interop;
 using Rsl.Records;
 
@@ -22,8 +23,11 @@ internal abstract class Binding(Versions? versions)
     private protected static ReadOnlySpan<byte> NoAnswer =>
         [0xFF, 0x9C, 0x52, 0x53, 0x4C, 0xE1, 0x07, 0xB4, 0x6D, 0xD8, 0x31, 0xFA, 0x85, 0x2E, 0xC3, 0x70];
 
-    /// <summary>Messages that name the values that the JSON of a command or an answer leaves out.</summary>
-    internal abstract List<string> Omitted { get; }
+    /// <summary>What the JSON of the commands and of the answers cannot read back.</summary>
+    internal abstract Readability[] Readabilities { get; }
+
+    /// <summary>Says why every repeat will fail, if that is so.</summary>
+    internal abstract string? RefusalOfRepeats { get; }
 
     /// <summary>Looks for defaults that the codec ignores, and returns warnings the first time [V7-60].</summary>
     /// <remarks>Unless onlyWarns is set, a command that lacks such a field is unreadable from then on.</remarks>
@@ -39,12 +43,22 @@ internal abstract class Binding(Versions? versions)
 
     /// <summary>Writes a command whose type the compiler could not check, and returns the version that it needs.</summary>
     internal abstract uint EncodeAny(object? command, ArrayBufferWriter<byte> into);
+
+    // The untyped calls of a member, which only this class can turn into typed ones.
+    internal abstract Task<object?> WriteAsync(Replica replica, object command, WriteOptions options, CancellationToken token);
+
+    internal abstract IAsyncEnumerable<Applied<object>> StreamAsync(Replica replica, Position from, CancellationToken token);
+
+    internal abstract IAsyncEnumerable<Update<T, object, object>> SubscribeAsync<T>(
+        Replica replica, Func<object, T> read, Position? from, CancellationToken token);
 }
 
 internal sealed class Binding<TCommand, TAnswer> : Binding
 {
     private readonly Codec<TAnswer> answers;
     private readonly Func<TCommand, uint>? required;
+    private readonly IEqualityComparer<TCommand>? commandComparer;
+    private readonly bool comparesCommands;
 
     /// <summary>The members of a test set share this object, and none may apply a command before the check has ended.</summary>
     private readonly Lock checkLock = new();
@@ -62,6 +76,9 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         {
             throw new InvalidOperationException("CommandCodec or AnswerCodec of the state is null.");
         }
+        commandComparer = commands.Comparer;
+        comparesCommands = !commands.IsExact;
+        Answers = new(answers);
         required = versions?.Required as Func<TCommand, uint>;
         if (versions is not null && required is null)
         {
@@ -69,7 +86,12 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         }
     }
 
-    internal override List<string> Omitted => field ??= [.. Omissions.Of(commands.Contract).Union(Omissions.Of(answers.Contract))];
+    internal AnswerCheck<TAnswer> Answers { get; }
+
+    internal override Readability[] Readabilities =>
+        field ??= [.. new[] { commands.Contract, answers.Contract }.Where(contract => contract is not null).Select(contract => new Readability(contract!))];
+
+    internal override string? RefusalOfRepeats => Answers.RefusalOfRepeats;
 
     internal override List<string> CheckDefaults(bool onlyWarns)
     {
@@ -104,7 +126,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         TAnswer value = ((IReplicatedState<TCommand, TAnswer>)state).Apply(DecodeLoggedCommand(command, isTrusted, onDropped));
         try
         {
-            answers.Encode(value, answer);
+            Answers.Encode(command, value, answer);
             return null;
         }
         catch (Exception error) when (error is not OutOfMemoryException)
@@ -115,10 +137,17 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         }
     }
 
-    internal override uint EncodeAny(object? command, ArrayBufferWriter<byte> into) =>
-        command is TCommand typed
-            ? Encode(typed, into)
-            : throw new ArgumentException($"A command is a {typeof(TCommand).Name}, and this is {command?.GetType().Name ?? "null"}.");
+    internal override uint EncodeAny(object? command, ArrayBufferWriter<byte> into) => Encode(Typed(command), into);
+
+    internal override async Task<object?> WriteAsync(Replica replica, object command, WriteOptions options, CancellationToken token) =>
+        await WriteCall<TCommand, TAnswer>.Start(replica, Typed(command), options, token).ConfigureAwait(false);
+
+    internal override IAsyncEnumerable<Applied<object>> StreamAsync(Replica replica, Position from, CancellationToken token) =>
+        ReplicatedExtensions.Stream<TCommand, TAnswer>(replica, from, token).Select(UntypedCalls.Cast<TCommand, object>);
+
+    internal override IAsyncEnumerable<Update<T, object, object>> SubscribeAsync<T>(
+        Replica replica, Func<object, T> read, Position? from, CancellationToken token) =>
+        ReplicatedExtensions.Subscribe<object, T, TCommand, TAnswer>(replica, read, from, token).Select(UntypedCalls.Cast<T, TCommand, TAnswer, object, object>);
 
     /// <summary>Writes a new command, and returns the version that it needs.</summary>
     internal uint Encode(TCommand command, ArrayBufferWriter<byte> into)
@@ -130,7 +159,12 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
             {
                 throw new ArgumentNullException(nameof(command));
             }
+            int start = into.WrittenCount;
             commands.EncodeCommand(command, into, wantsSeal: ServiceVersion == 0);
+            if (comparesCommands)
+            {
+                Compare(command, into.WrittenSpan[start..]);
+            }
             return required?.Invoke(command) ?? 0;
         }
         catch (Exception error)
@@ -146,7 +180,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
     {
         try
         {
-            answer = bytes is null ? default : DecodeAnswer(bytes);
+            answer = bytes is null ? default : DecodeAnswer(bytes, ticket: null);
             return bytes is not null;
         }
         catch (ReplicatedException)
@@ -156,7 +190,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         }
     }
 
-    internal TAnswer DecodeAnswer(ReadOnlySpan<byte> bytes)
+    internal TAnswer DecodeAnswer(ReadOnlySpan<byte> bytes, AnswerCheck<TAnswer>.Ticket? ticket)
     {
         if (bytes.SequenceEqual(NoAnswer))
         {
@@ -165,12 +199,25 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         }
         try
         {
-            return answers.DecodeAnswer(bytes);
+            return Answers.Take(ticket, bytes);
         }
         catch (Exception error)
         {
             throw new ReplicatedException(
                 Failure.AnswerLost, isNotExecuted: false, $"The command was executed, but its answer cannot be read: {error.Message}", error);
+        }
+    }
+
+    private static TCommand Typed(object? command) => command is TCommand typed
+        ? typed
+        : throw new ArgumentException($"A command is a {typeof(TCommand).Name}, and this is {command?.GetType().Name ?? "null"}.");
+
+    /// <summary>Reads the very bytes of the log as every member will, and throws unless they give the caller's command [V7-60].</summary>
+    private void Compare(TCommand command, ReadOnlySpan<byte> bytes)
+    {
+        if (new Comparison(recording: null).Compare(command, commands.DecodeCommand(bytes), commandComparer) is Difference difference)
+        {
+            throw new InvalidDataException(difference.Describe(typeof(TCommand)));
         }
     }
 
@@ -197,4 +244,12 @@ internal sealed class UnreadableCommandException(Exception cause) : Exception(nu
 {
     /// <summary>The native library recognizes this text, and adds the position and the remedy.</summary>
     internal const string Words = "a command that another version of the service has written cannot be read";
+
+    /// <summary>The native remedy blames another build, so this explains an exception that the service's own code has thrown.</summary>
+    internal string Hint => IsOfLibraries(GetBaseException()) ? ""
+        : " (The service's code has thrown while a command was decoded. Constructors and setters run again at every member and at each "
+            + "replay, so they must not read a clock. Check the time before the write, or in Apply by Applying.Current.)";
+
+    private static bool IsOfLibraries(Exception error) =>
+        error.Source == typeof(Binding).Assembly.GetName().Name || error.Source?.StartsWith("System.Text.Json", StringComparison.Ordinal) == true;
 }

@@ -16,10 +16,13 @@ public enum Failure
     /// <summary>Too many requests wait.</summary>
     Busy = 3,
 
-    /// <summary>The command is too large or cannot be encoded and read again, its key is invalid, or an operator has had it skipped.</summary>
+    /// <summary>The command is too large or does not come back the same from its codec, its key is invalid, or an operator has had it skipped.</summary>
     Invalid = 4,
 
-    /// <summary>The command needs a version, or its key a release, that not all members have yet.</summary>
+    /// <summary>
+    /// The command needs a version that the set lacks, because not all members have it yet, or the upgrade is
+    /// not finished.
+    /// </summary>
     TooEarly = 5,
 
     /// <summary>The member does not run, or is being stopped.</summary>
@@ -31,7 +34,7 @@ public enum Failure
     /// <summary>A later request of the same client was applied, and the answer to this one is forgotten.</summary>
     Outdated = 8,
 
-    /// <summary>The command was applied, but its answer is forgotten, or cannot be encoded and read again.</summary>
+    /// <summary>The command was applied, but its answer is forgotten, or does not come back the same from its codec.</summary>
     AnswerLost = 9,
 
     /// <summary>The set has forgotten the client. See <see cref="ReplicatedException.ForgottenUpTo"/>.</summary>
@@ -78,7 +81,8 @@ public enum Advice
 /// <summary>A call has failed.</summary>
 public sealed class ReplicatedException : Exception
 {
-    internal ReplicatedException(Failure failure, bool isNotExecuted, string message, Exception? cause = null)
+    /// <summary>Makes a failure, as a test double needs to.</summary>
+    public ReplicatedException(Failure failure, bool isNotExecuted, string message, Exception? cause = null)
         : base(message, cause) => (Failure, IsNotExecuted) = (failure, isNotExecuted);
 
     /// <summary>Why it has failed.</summary>
@@ -93,25 +97,26 @@ public sealed class ReplicatedException : Exception
         : Advice.Refused;
 
     /// <summary>After a failed write, this is the id of the member that leads, if one is known.</summary>
-    public string? Leader { get; internal init; }
+    public string? Leader { get; init; }
 
     /// <summary>Where clients reach that member, if it has the setting ClientAddress.</summary>
-    public string? LeaderAddress { get; internal init; }
+    public string? LeaderAddress { get; init; }
 
     /// <summary>With <see cref="Failure.Forgotten"/>, the next request of the client needs a higher number than this.</summary>
-    public ulong ForgottenUpTo { get; internal init; }
+    public ulong ForgottenUpTo { get; init; }
 
     /// <summary>With <see cref="Failure.FellBehind"/>, this is the first position that the member has.</summary>
-    public Position Oldest { get; internal init; }
+    public Position Oldest { get; init; }
 
     /// <summary>After a refused restore, this is the cut that the message offers, or the earlier of two. A restore to it works.</summary>
-    public Position? Cut { get; internal init; }
+    public Position? Cut { get; init; }
 }
 
 /// <summary>The caller has stopped waiting for a write. That does not take the command back: it may be applied all the same.</summary>
 public sealed class WriteCanceledException : OperationCanceledException
 {
-    internal WriteCanceledException(bool isNotExecuted, CancellationToken token)
+    /// <summary>Makes a cancellation, as a test double needs to.</summary>
+    public WriteCanceledException(bool isNotExecuted, CancellationToken token)
         : base(
             isNotExecuted
                 ? "The write was cancelled before it began. Nothing was executed, so a repeat is harmless."

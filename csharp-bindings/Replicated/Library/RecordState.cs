@@ -9,7 +9,8 @@ namespace Rsl;
 /// <summary>The base class that gives a state Save, Load and a digest. Commands have enums by name.</summary>
 /// <remarks>
 /// The data is a value, a collection of values, or a class with values and get-only collections of values. Values are numbers, texts,
-/// times, enums, immutable records and <see cref="ValueList{T}"/>. A member refuses to start with anything else, and names the field and
+/// times, enums, immutable records, sealed immutable classes that override Equals and GetHashCode, <see cref="ValueList{T}"/>,
+/// <see cref="ValueMap{TKey, TValue}"/> and <see cref="ValueBytes"/>. A member refuses to start with anything else, and names the field and
 /// the remedy. docs/SERVICES.md has the list.
 /// </remarks>
 /// <typeparam name="TData">All that the commands change.</typeparam>

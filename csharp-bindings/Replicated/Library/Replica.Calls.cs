@@ -1,4 +1,4 @@
-// The calls of a member, other than writes and the stream.
+// The calls of a member, other than the typed writes and streams.
 
 using System.Runtime.CompilerServices;
 using System.Runtime.InteropServices;
@@ -31,7 +31,7 @@ internal abstract partial class Replica
     }
 
     public unsafe IReadOnlyList<Member> Members =>
-        CallAndCollect(new List<Member>(), static (handle, context) => Native.rsl_replica_get_members(handle, &OnMember, context));
+        CallAndCollect(new List<Member>(), static (handle, context) => Native.rsl_replica_get_member_details(handle, &OnMember, context));
 
     public unsafe MemberHealth CheckHealth()
     {
@@ -43,7 +43,9 @@ internal abstract partial class Replica
         {
             MemberHealth health = CallAndCollect(
                 new MemberHealth[1], static (handle, context) => Native.rsl_replica_get_health(handle, &OnHealth, context))[0];
-            return Fault is ReplicatedException fault ? new(Readiness.Fails, fault.Message) : health;
+            // The message of the fault can hold the service's data, and the probes show this text to anybody.
+            bool hasJustFailed = Fault is not null && health.Readiness != Readiness.Fails;
+            return hasJustFailed ? new(Readiness.Fails, "The member has failed, and its log says why.") : health;
         }
         catch (ReplicatedException error) when (error.Failure == Failure.Stopped)
         {
@@ -100,6 +102,12 @@ internal abstract partial class Replica
             (handle, context) => Native.rsl_replica_transfer_leadership(handle, id is null ? null : CheckNoNul(id), Call.DoneCallback, context),
             cancellationToken);
 
+    public Task FinishUpgradeAsync(TimeSpan? timeout = null, CancellationToken cancellationToken = default)
+    {
+        uint limit = timeout == Timeout.InfiniteTimeSpan ? uint.MaxValue : uint.CreateSaturating(timeout?.TotalMilliseconds ?? 30_000);
+        return Ask((handle, context) => Native.rsl_replica_finish_upgrade(handle, limit, Call.DoneCallback, context), cancellationToken);
+    }
+
     public unsafe Task<string> CheckpointAsync(CancellationToken cancellationToken = default) =>
         Ask(
             static (handle, context) => Native.rsl_replica_checkpoint(handle, Call.DoneCallback, context),
@@ -108,6 +116,16 @@ internal abstract partial class Replica
 
     public Task BackupAsync(string file, CancellationToken cancellationToken = default) =>
         Ask((handle, context) => Native.rsl_replica_backup(handle, CheckNoNul(file), Call.DoneCallback, context), cancellationToken);
+
+    public Task<object?> WriteUntypedAsync(object command, WriteOptions options, CancellationToken cancellationToken = default) =>
+        Application.Binding.WriteAsync(this, command, options, cancellationToken);
+
+    public IAsyncEnumerable<Applied<object>> StreamUntypedAsync(Position from, CancellationToken cancellationToken = default) =>
+        Application.Binding.StreamAsync(this, from, cancellationToken);
+
+    public IAsyncEnumerable<Update<T, object, object>> SubscribeUntypedAsync<T>(
+        Func<object, T> read, Position? from, CancellationToken cancellationToken = default) =>
+        Application.Binding.SubscribeAsync(this, read, from, cancellationToken);
 
     internal Task<T> Ask<T>(Func<ReplicaHandle, nint, int> begin, Result<T> result, CancellationToken token) =>
         Begin(new Call<T>(Application, result), begin, token);
@@ -159,8 +177,11 @@ internal abstract partial class Replica
     private static MemberProgress ProgressOf(Native.Progress now) => new(now.IsLeader != 0, now.HasEnded != 0, now.Applied, now.Version, now.Run);
 
     [UnmanagedCallersOnly]
-    private static unsafe void OnMember(nint context, Native.Member* member) =>
-        Target<List<Member>>(context).Add(new(Text(member->Id), Text(member->ClientAddress), member->IsVoting != 0, member->IsLeader != 0));
+    private static unsafe void OnMember(nint context, Native.MemberDetails* member) =>
+        Target<List<Member>>(context).Add(new(Text(member->Id), Text(member->ClientAddress), member->IsVoting != 0, member->IsLeader != 0)
+        {
+            IsWitness = member->IsWitness != 0,
+        });
 
     [UnmanagedCallersOnly]
     private static unsafe void OnHealth(nint context, int health, byte* why) =>

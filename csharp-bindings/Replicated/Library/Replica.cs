@@ -23,8 +23,6 @@ internal abstract partial class Replica(Application application) : IReplicated
     /// <summary>Completes when the member ends. It is null in a test set, where a member may start again.</summary>
     private Task? ended;
 
-    Replica IReplicated.Replica => this;
-
     internal Application Application => application;
 
     internal Meters? Meters { get; private set; }

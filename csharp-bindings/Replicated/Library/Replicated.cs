@@ -32,7 +32,7 @@ public static class Replicated
         where TState : class, IDiskState => Start<TState>(Application.Of(open, settings), settings, cancellationToken);
 
     /// <summary>
-    /// Like `rsl init`, lets a member begin a new set. Beyond loopback, each founder needs that. Call it once, when a set is created,
+    /// Like `rsl init`, lets a member begin a new set. A majority of the founders needs that. Call it once, when a set is created,
     /// and never at every start: members that have lost their disks would then begin an empty set.
     /// </summary>
     /// <param name="memberDirectory">The subdirectory Id of the member's Directory. It is created if it is missing.</param>

@@ -23,7 +23,7 @@ public static class ReplicatedExtensions
     /// <exception cref="WriteCanceledException">The token has ended the wait. The command may be applied all the same.</exception>
     public static ValueTask<TAnswer> WriteAsync<TCommand, TAnswer>(
         this IReplicated<IReplicatedState<TCommand, TAnswer>> member, TCommand command, CancellationToken cancellationToken = default) =>
-        WriteCall<TCommand, TAnswer>.Start(member.Replica, command, default, cancellationToken);
+        member.WriteAsync(command, default(WriteOptions), cancellationToken);
 
     /// <summary>Replicates a command with a request id or a key, only at the leader, or with another time limit.</summary>
     /// <exception cref="ReplicatedException"><see cref="ReplicatedException.IsNotExecuted"/> says whether a repeat is harmless.</exception>
@@ -33,7 +33,9 @@ public static class ReplicatedExtensions
         TCommand command,
         WriteOptions options,
         CancellationToken cancellationToken = default) =>
-        WriteCall<TCommand, TAnswer>.Start(member.Replica, command, options, cancellationToken);
+        member is Replica replica
+            ? WriteCall<TCommand, TAnswer>.Start(replica, command, options, cancellationToken)
+            : UntypedCalls.WriteAsync<TAnswer>(member, command!, options, cancellationToken);
 
     /// <summary>Replicates a command exactly once. A repeat with the same id and command, at any member, gets the first answer.</summary>
     /// <exception cref="ReplicatedException">There is no answer. A repeat with the same id is always harmless.</exception>
@@ -43,7 +45,7 @@ public static class ReplicatedExtensions
         RequestId id,
         TCommand command,
         CancellationToken cancellationToken = default) =>
-        WriteCall<TCommand, TAnswer>.Start(member.Replica, command, new() { Id = id }, cancellationToken);
+        member.WriteAsync(command, new WriteOptions { Id = id }, cancellationToken);
 
     /// <summary>
     /// Replicates a command once within the retention of an idempotency key. <paramref name="request"/> is
@@ -60,8 +62,7 @@ public static class ReplicatedExtensions
         TimeSpan retention,
         TCommand command,
         CancellationToken cancellationToken = default) =>
-        WriteCall<TCommand, TAnswer>.Start(
-            member.Replica, command, new() { Key = new(key, retention) { Request = request } }, cancellationToken);
+        member.WriteAsync(command, new WriteOptions { Key = new(key, retention) { Request = request } }, cancellationToken);
 
     /// <summary>
     /// Replicates commands in this order at less cost, and returns their answers. Only a leader takes them. They are no transaction:
@@ -73,26 +74,16 @@ public static class ReplicatedExtensions
     public static async Task<TAnswer[]> WriteManyAsync<TCommand, TAnswer>(
         this IReplicated<IReplicatedState<TCommand, TAnswer>> member, IEnumerable<TCommand> commands, CancellationToken cancellationToken = default)
     {
-        Binding<TCommand, TAnswer> binding = member.Replica.Typed<TCommand, TAnswer>();
-        (ArrayBufferWriter<byte> all, ArrayBufferWriter<byte> one, List<int> lengths, uint version) = (new(), new(), [], 0);
-        // The caller may reuse its list as soon as it has the task, so the commands are encoded even while the member is starting and the
-        // limit is unknown.
-        ulong limit = member.Replica.Starting is null ? member.Replica.WriteLimit : ulong.MaxValue;
-        foreach (TCommand command in commands)
+        if (member is Replica replica)
         {
-            one.ResetWrittenCount();
-            version = Math.Max(version, binding.Encode(command, one));
-            all.Write(one.WrittenSpan);
-            lengths.Add(one.WrittenCount);
-            // The library will refuse the call anyway, so the remaining commands are not encoded.
-            if ((ulong)all.WrittenCount + ((ulong)lengths.Count * CommandOverhead) > limit)
-            {
-                break;
-            }
+            return await WriteMany<TCommand, TAnswer>(replica, commands, cancellationToken).ConfigureAwait(false);
         }
-        byte[]?[] answers = await member.Replica.Ask(
-            (handle, context) => WriteMany(handle, all.WrittenSpan, lengths, version, context), Answers, cancellationToken).ConfigureAwait(false);
-        return [.. answers.Select(answer => binding.DecodeAnswer(answer))];
+        List<TAnswer> answers = [];
+        foreach (TCommand command in commands.ToArray())
+        {
+            answers.Add(await member.WriteAsync(command, new WriteOptions { AtLeader = true }, cancellationToken).ConfigureAwait(false));
+        }
+        return [.. answers];
     }
 
     /// <summary>
@@ -105,15 +96,41 @@ public static class ReplicatedExtensions
     /// <param name="from">The position Next of an earlier subscription, which this one then continues.</param>
     /// <param name="cancellationToken">It ends the subscription.</param>
     /// <exception cref="ReplicatedException">The member has ended, or has not been current for the setting ReadTimeout.</exception>
-    public static async IAsyncEnumerable<Update<T, TCommand, TAnswer>> SubscribeAsync<TState, T, TCommand, TAnswer>(
+    public static IAsyncEnumerable<Update<T, TCommand, TAnswer>> SubscribeAsync<TState, T, TCommand, TAnswer>(
         this IReplicated<IReplicatedState<TCommand, TAnswer>> member,
         Func<TState, T> read,
         Position? from = null,
-        [EnumeratorCancellation] CancellationToken cancellationToken = default)
+        CancellationToken cancellationToken = default)
         where TState : IReplicatedState<TCommand, TAnswer>
     {
         ArgumentNullException.ThrowIfNull(read);
-        (Replica replica, Binding<TCommand, TAnswer> binding) = (member.Replica, member.Replica.Typed<TCommand, TAnswer>());
+        return member is Replica replica
+            ? Subscribe<TState, T, TCommand, TAnswer>(replica, read, from, cancellationToken)
+            : member.SubscribeUntypedAsync(state => read((TState)state), from, cancellationToken).Select(UntypedCalls.Cast<T, object, object, TCommand, TAnswer>);
+    }
+
+    /// <summary>
+    /// Returns the applied commands from a position on, in order and each once, without an end. FollowAsync gives the first position,
+    /// and <see cref="Position.Next"/> continues a stream at any member.
+    /// </summary>
+    /// <exception cref="ReplicatedException">The reader has fallen behind, or the member has ended or is cut off.</exception>
+    public static IAsyncEnumerable<Applied<TCommand>> StreamAsync<TCommand, TAnswer>(
+        this IReplicated<IReplicatedState<TCommand, TAnswer>> member,
+        Position from,
+        CancellationToken cancellationToken = default) =>
+        member is Replica replica
+            ? Stream<TCommand, TAnswer>(replica, from, cancellationToken)
+            : member.StreamUntypedAsync(from, cancellationToken).Select(UntypedCalls.Cast<object, TCommand>);
+
+    /// <summary>Applies a command exactly once, through any election, and returns its answer.</summary>
+    public static Task<TAnswer> WriteAsync<TCommand, TAnswer>(this ITestSet<IReplicatedState<TCommand, TAnswer>> set, TCommand command) =>
+        set.Steps.WriteAsync<TCommand, TAnswer>(command);
+
+    internal static async IAsyncEnumerable<Update<T, TCommand, TAnswer>> Subscribe<TState, T, TCommand, TAnswer>(
+        Replica replica, Func<TState, T> read, Position? from, [EnumeratorCancellation] CancellationToken cancellationToken)
+    {
+        Binding<TCommand, TAnswer> binding = replica.Typed<TCommand, TAnswer>();
+        using IDisposable subscriber = binding.Answers.AwaitAll();
         using var linked = CancellationTokenSource.CreateLinkedTokenSource(cancellationToken, replica.HostStopping);
         while (true)
         {
@@ -143,17 +160,9 @@ public static class ReplicatedExtensions
         }
     }
 
-    /// <summary>
-    /// Returns the applied commands from a position on, in order and each once, without an end. FollowAsync gives the first position,
-    /// and <see cref="Position.Next"/> continues a stream at any member.
-    /// </summary>
-    /// <exception cref="ReplicatedException">The reader has fallen behind, or the member has ended or is cut off.</exception>
-    public static async IAsyncEnumerable<Applied<TCommand>> StreamAsync<TCommand, TAnswer>(
-        this IReplicated<IReplicatedState<TCommand, TAnswer>> member,
-        Position from,
-        [EnumeratorCancellation] CancellationToken cancellationToken = default)
+    internal static async IAsyncEnumerable<Applied<TCommand>> Stream<TCommand, TAnswer>(
+        Replica replica, Position from, [EnumeratorCancellation] CancellationToken cancellationToken)
     {
-        Replica replica = member.Replica;
         while (true)
         {
             (Applied<byte[]>[] batch, from) = await replica.Ask(
@@ -168,9 +177,38 @@ public static class ReplicatedExtensions
         }
     }
 
-    /// <summary>Applies a command exactly once, through any election, and returns its answer.</summary>
-    public static Task<TAnswer> WriteAsync<TCommand, TAnswer>(this ITestSet<IReplicatedState<TCommand, TAnswer>> set, TCommand command) =>
-        set.Steps.WriteAsync<TCommand, TAnswer>(command);
+    private static async Task<TAnswer[]> WriteMany<TCommand, TAnswer>(Replica replica, IEnumerable<TCommand> commands, CancellationToken token)
+    {
+        Binding<TCommand, TAnswer> binding = replica.Typed<TCommand, TAnswer>();
+        (ArrayBufferWriter<byte> all, ArrayBufferWriter<byte> one, List<int> lengths, uint version) = (new(), new(), [], 0);
+        List<AnswerCheck<TAnswer>.Ticket?> tickets = [];
+        // The caller may reuse its list as soon as it has the task, so the commands are encoded even while the member is starting and the
+        // limit is unknown.
+        ulong limit = replica.Starting is null ? replica.WriteLimit : ulong.MaxValue;
+        try
+        {
+            foreach (TCommand command in commands)
+            {
+                one.ResetWrittenCount();
+                version = Math.Max(version, binding.Encode(command, one));
+                all.Write(one.WrittenSpan);
+                lengths.Add(one.WrittenCount);
+                tickets.Add(binding.Answers.Await(one.WrittenSpan));
+                // The library will refuse the call anyway, so the remaining commands are not encoded.
+                if ((ulong)all.WrittenCount + ((ulong)lengths.Count * CommandOverhead) > limit)
+                {
+                    break;
+                }
+            }
+            byte[]?[] answers = await replica.Ask(
+                (handle, context) => WriteMany(handle, all.WrittenSpan, lengths, version, context), Answers, token).ConfigureAwait(false);
+            return [.. answers.Zip(tickets, (answer, ticket) => binding.DecodeAnswer(answer, ticket))];
+        }
+        finally
+        {
+            tickets.ForEach(binding.Answers.Release);
+        }
+    }
 
     private static unsafe int Subscribe(ReplicaHandle handle, Position? from, nint context)
     {

@@ -23,7 +23,7 @@ public sealed partial class ReplicatedSettings
     /// <summary>Which member this is.</summary>
     public string? Id { get => this[nameof(Id)]; set => this[nameof(Id)] = value; }
 
-    /// <summary>The founders of the set, as in "1@host:4000,2@other:4000". A member also uses the next port.</summary>
+    /// <summary>The founders of the set, as in "1@host:4000,2@other:4000,3@small:4000/#witness". A member also uses the next port.</summary>
     public string? Members { get => this[nameof(Members)]; set => this[nameof(Members)] = value; }
 
     /// <summary>In place of <see cref="Members"/>: the HOST:PORT of a member that is added to a running set.</summary>

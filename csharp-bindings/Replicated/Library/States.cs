@@ -131,7 +131,10 @@ public interface IVersionedState : IReplicatedState
 public interface IVersionedState<TSelf, TCommand> : IVersionedState
     where TSelf : IVersionedState<TSelf, TCommand>
 {
-    /// <summary>The version of this build, which is read at the start. That of the set rises when all members have a higher one.</summary>
+    /// <summary>
+    /// The version of this build, which is read at the start. When all members have a higher one than the set,
+    /// <see cref="IReplicated.FinishUpgradeAsync"/> or `rsl finish-upgrade` raises that of the set.
+    /// </summary>
     static abstract uint ServiceVersion { get; }
 
     /// <summary>Returns the version that a command needs. Until the set has it, a write fails with <see cref="Failure.TooEarly"/>.</summary>

@@ -3,7 +3,6 @@
 using System.Diagnostics.CodeAnalysis;
 using System.Globalization;
 using System.Text;
-using Rsl.Interop;
 
 namespace Rsl;
 
@@ -116,23 +115,6 @@ public readonly record struct Applied<TCommand>(
 public readonly record struct Update<T, TCommand, TAnswer>(
     Position Next, bool HasState, T? State, Applied<TCommand> Applied, bool HasAnswer, TAnswer? Answer);
 
-/// <summary>What all members know about a command while they apply it.</summary>
-/// <param name="Position">Its place in the history.</param>
-/// <param name="Time">The time of its batch.</param>
-/// <param name="SetVersion">The version of the set.</param>
-public readonly record struct Applying(Position Position, DateTimeOffset Time, uint SetVersion)
-{
-    /// <summary>The context of the command that this thread is applying. It is null outside of Apply.</summary>
-    public static unsafe Applying? Current
-    {
-        get
-        {
-            Native.Applying now = new() { Size = (uint)sizeof(Native.Applying) };
-            return Native.rsl_get_applying(ref now) == 0 ? new(now.Position, Marshalling.Time(now.Time), now.Version) : null;
-        }
-    }
-}
-
 /// <summary>The member that leads the set.</summary>
 /// <param name="Id">Its id.</param>
 /// <param name="ClientAddress">Where clients reach it, or an empty text.</param>
@@ -151,7 +133,11 @@ public readonly record struct MemberProgress(bool IsLeader, bool HasEnded, ulong
 /// <param name="ClientAddress">Where clients reach it, or an empty text.</param>
 /// <param name="IsVoting">Whether it has a vote.</param>
 /// <param name="IsLeader">Whether it leads, as far as this member knows.</param>
-public sealed record Member(string Id, string ClientAddress, bool IsVoting, bool IsLeader);
+public sealed record Member(string Id, string ClientAddress, bool IsVoting, bool IsLeader)
+{
+    /// <summary>Whether it is a witness, which votes without running the service, and takes no calls.</summary>
+    public bool IsWitness { get; init; }
+}
 
 /// <summary>Whether a member is ready, is waiting or has failed.</summary>
 public enum Readiness

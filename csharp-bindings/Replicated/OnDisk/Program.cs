@@ -1,4 +1,5 @@
 // A state on disk, which begins with the backup of a state in memory.
+//   rsl init data/1
 //   dotnet run -- 1@127.0.0.1:4000
 using System.Text.Json;
 using Rsl;

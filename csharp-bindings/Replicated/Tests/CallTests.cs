@@ -255,7 +255,7 @@ static class CallTests
     [Test]
     static async Task MembersAreAddedPromotedAndRemoved()
     {
-        using Place one = new(), two = new();
+        using Place one = new(), two = new(founder: null);
         await using var first = await Replicated.StartAsync<Sum>(one.Alone());
         await first.WriteAsync(4);
         await using var second = await Replicated.StartAsync<Sum>(
@@ -276,9 +276,30 @@ static class CallTests
     }
 
     [Test]
+    static async Task AWitnessIsNamedInItsAddress()
+    {
+        using Place one = new(), two = new(founder: "2"), three = new(founder: null);
+        Task<IReplicated<Sum>> Start(Place place, string id, string priority) => Replicated.StartAsync<Sum>(new()
+        {
+            Directory = place.Path,
+            Id = id,
+            Members = $"1@{one.Address},2@{two.Address},3@{three.Address}/#witness",
+            LoggerFactory = place.Log,
+            ["WaitForAllFounders"] = "off",
+            ["LeadPriority"] = priority,
+            ["Compress"] = "on",
+        });
+        await using var first = await Start(one, "1", "0");
+        await using var second = await Start(two, "2", "2");
+        Equal(4, await first.WriteAsync(4));
+        Equal("3", first.Members.Single(member => member is { IsWitness: true, IsVoting: true }).Id);
+        await Throws<ArgumentException>(() => first.AddMemberAsync("4", "127.0.0.1:4000/#Witness"));
+    }
+
+    [Test]
     static async Task ABackupIsRestoredAloneOrUpToACommand()
     {
-        using Place old = new(), plain = new(), cut = new(), end = new();
+        using Place old = new(), plain = new(founder: null), cut = new(founder: null), end = new(founder: null);
         string backup = Path.Combine(old.Path, "sum.backup");
         Position wrong;
         await using (var sum = await Replicated.StartAsync<Sum>(old.Alone()))

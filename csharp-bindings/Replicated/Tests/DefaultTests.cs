@@ -61,6 +61,17 @@ static partial class DefaultTests
             Lacks<TakesGenerated>("Initialized.Quantity", "{}"));
     }
 
+    /// <summary>A load gives such a property its initial value, so a replay must not give it zero.</summary>
+    [Test]
+    static async Task AnInitPropertyThatTheSerializerResetsIsDemanded()
+    {
+        await Task.WhenAll(
+            Lacks<Takes<StructWithInit>>("StructWithInit.Quantity", """{"Item":"a"}"""),
+            Lacks<GeneratedWithInit>("WithInit.Quantity", """{"Item":"a"}"""),
+            StartsWithoutWarning<Takes<WithInit>>(),
+            StartsWithoutWarning<Takes<StructWithZero>>());
+    }
+
     [Test]
     static async Task WhatThisBuildWritesIsAlwaysRead()
     {
@@ -116,7 +127,7 @@ static partial class DefaultTests
     {
         static async Task<string> StopAt(string command)
         {
-            using Place first = new(), second = new(), third = new();
+            using Place first = new("1"), second = new("2"), third = new("3");
             ReplicatedSettings Of(Place place, string id) => new()
             {
                 Directory = place.Path,
@@ -313,6 +324,31 @@ static partial class DefaultTests
         public string? Item { get; init; }
 
         public int Quantity { get; init; } = 1;
+    }
+
+    sealed record WithInit(string Item)
+    {
+        public int Quantity { get; init; } = 1;
+    }
+
+    record struct StructWithInit(string Item)
+    {
+        public int Quantity { get; init; } = 1;
+    }
+
+    record struct StructWithZero(string Item)
+    {
+        public int Quantity { get; init; }
+    }
+
+    [JsonSerializable(typeof(WithInit))]
+    sealed partial class InitContext : JsonSerializerContext;
+
+    sealed class GeneratedWithInit : Takes<WithInit>, IStateWithCodecs<GeneratedWithInit, WithInit, long>
+    {
+        public static Codec<WithInit> CommandCodec => Codec.Json(InitContext.Default.WithInit);
+
+        public static Codec<long> AnswerCodec => Codec.Default<long>();
     }
 
     record struct InitializedStruct()

@@ -37,15 +37,6 @@ static class DroppedValueTests
     }
 
     [Test]
-    static async Task ALeftoverDigestSinceVersionFailsTheStartAndNamesItsSuccessor()
-    {
-        using Place place = new();
-        ReplicatedSettings settings = place.Alone();
-        settings["DigestSinceVersion"] = "2";
-        Contains("IChangedDigestState", (await Fails(Failure.WrongSetting, () => Replicated.StartAsync<First>(settings))).Message);
-    }
-
-    [Test]
     static async Task AnUnusedFieldGoesInSilenceWhileTheDigestsMatch()
     {
         using Place place = await WithPayments(hasCheckpoint: false);
@@ -90,7 +81,9 @@ static class DroppedValueTests
         await using var later = await TestSet.StartAsync<Till>(1, Log.Quiet());
         foreach ((string json, string? name) in rows)
         {
-            await earlier.RecordHistoryAsync(file, 1, _ => JsonElement.Parse(json));
+            // Only one of the commands is the row, because the probes of a long one take a while.
+            int drawn = 0;
+            await earlier.RecordHistoryAsync(file, 1, _ => JsonElement.Parse(drawn++ == 0 ? json : "{}"));
             if (name is null)
             {
                 await later.CheckHistoryAsync(file);
@@ -147,6 +140,7 @@ static class DroppedValueTests
         where TKept : IPayment
     {
         await using var member = await Replicated.StartAsync<TState>(settings);
+        await member.FinishUpgradeAsync();
         await Until(() => member.Progress.SetVersion == 2);
         return await member.ReadAsync(state => string.Join(' ', state.Data.Select(kept => kept.Paid())));
     }

@@ -76,6 +76,15 @@ sealed class Place : IDisposable
     // A run stays below 30,000, because the tests of ManagedRSLib take the ports above at the same time.
     static int next = 10_000 + (Random.Shared.Next(9_000) * 2);
 
+    /// <param name="founder">The member that may begin a set here, if any.</param>
+    public Place(string? founder = "1")
+    {
+        if (founder is not null)
+        {
+            Replicated.InitDirectory(System.IO.Path.Join(Path, founder));
+        }
+    }
+
     public string Path { get; } = Directory.CreateTempSubdirectory("rsl-dotnet-").FullName;
 
     public string Address { get; } = $"127.0.0.1:{FreePorts()}";
@@ -85,7 +94,7 @@ sealed class Place : IDisposable
     /// <summary>Gives member 1 a copy of a directory in rsl-core/tests/directories.</summary>
     public static Place WithKept(string name)
     {
-        Place place = new();
+        Place place = new(founder: null);
         DirectoryInfo own = Directory.CreateDirectory($"{place.Path}/1");
         foreach (FileInfo file in new DirectoryInfo($"{Environment.GetEnvironmentVariable("KEPT_DIRECTORIES")}/{name}").GetFiles())
         {

@@ -118,7 +118,6 @@ static partial class FormatTests
             Contains(why, error.Message);
             Check(error.IsNotExecuted && !await set[0].ReadAsync(_ => isApplied));
         }
-        await Refuses<Shape>(new Circle(1), "JsonDerivedType(typeof(Circle)");
         await Refuses<Plain[]>([new Plain(), new More(1)], "JsonDerivedType(typeof(More)");
         await Refuses(new Sealed(5), "$.Secret");
         await Refuses(new Pay(1, null!), "To");
@@ -173,10 +172,6 @@ static partial class FormatTests
     {
         public string Name = "";
     }
-
-    abstract record Shape;
-
-    sealed record Circle(int Radius) : Shape;
 
     record Plain;
 

@@ -65,7 +65,13 @@ static class HostTests
         await Fails(Failure.Failed, () => sum.EndedAsync());
         Check(place.Log.Entries.Any(entry => entry is { Level: LogLevel.Critical, Cause: FormatException }));
         Check(Health(host) is { Status: HealthStatus.Unhealthy, Exception: FormatException });
-        Contains("bad luck", Health(host).Description);
+        // The probes show these texts to anybody, and the message of an exception can hold the service's data.
+        await Until(() => sum.CheckHealth().Reason.Contains("its application has failed"));
+        foreach (string shown in new[] { sum.CheckHealth().Reason, Health(host).Description! })
+        {
+            Contains("its log says why", shown);
+            Check(!shown.Contains("bad luck") && !shown.Contains(nameof(FormatException)), shown);
+        }
         Check(!host.Services.GetRequiredService<IHostApplicationLifetime>().ApplicationStopping.IsCancellationRequested);
         await host.StopAsync();
     }

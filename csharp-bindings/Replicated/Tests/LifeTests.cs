@@ -43,7 +43,9 @@ static class LifeTests
         ReplicatedException why = await Fails(Failure.Failed, () => ended);
         Contains($"at {(await set[1].StreamAsync(next).FirstAsync()).Position} has thrown System.FormatException: bad luck", why.Message);
         Check(why.InnerException is FormatException);
-        Equal(Readiness.Fails, set[0].CheckHealth().Readiness);
+        MemberHealth health = set[0].CheckHealth();
+        Equal(Readiness.Fails, health.Readiness);
+        Check(!health.Reason.Contains("bad luck"), health.Reason);
         Equal(6, await set[2].WriteOnceAsync(new(1, 2), 1));
     }
 

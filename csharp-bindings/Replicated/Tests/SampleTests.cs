@@ -10,7 +10,11 @@ static class SampleTests
     [Test(Slow = true)]
     static async Task TheSampleServesKeysAndHandsOverAtSigterm()
     {
-        using Place place = new();
+        using Place place = new(founder: null);
+        foreach (string id in new[] { "0", "1", "2" })
+        {
+            Replicated.InitDirectory(Path.Join(place.Path, "data", id));
+        }
         int[] ports = [Place.FreePorts(), Place.FreePorts(), Place.FreePorts()];
         string[] members = [.. ports.Select((_, id) => $"--Rsl:Members:{id}={id}@127.0.0.1:{Place.FreePorts()}")];
         Process Start(int port, int id) => Process.Start(new ProcessStartInfo(

@@ -80,13 +80,28 @@ static class UpgradeTests
             Equal(new() { Name = "a" }, saved.Into<Exact<List<WithInitializer>>>().Data[0]);
             Equal(earlier.Digest(), saved.Into<Exact<List<Renamed>>>().Digest());
             Contains("Account.Credit, and this build states no value", await Refusal<List<Account>>(saved));
-            Contains("WithBoth.Limit", await Refusal<List<WithBoth>>(saved));
             Contains("Titled.Title, and its initializer", await Refusal<List<Titled>>(saved));
             Contains("Guarded.Limit, and its constructor refuses", await Refusal<List<Guarded>>(saved));
         }
         Contains("Name, and it is required", await Refusal<List<WithInitializer>>(new Exact<List<ValueTuple>>([default])));
         Equal(null, new Exact<List<Titled>>([new("a") { Title = null }]).Into<Exact<List<Titled>>>().Data[0].Title);
         Contains("Sparse.Limit, and a JsonState", await Refusal<List<Sparse>>(new Frozen<List<NameOnly>>([new("a")])));
+    }
+
+    [Test]
+    static async Task ANewInitPropertyGetsWhatTheConstructorGivesIt()
+    {
+        foreach (IDigestState earlier in new IDigestState[] { new Exact<List<NameOnly>>([new("abc")]), new Frozen<List<NameOnly>>([new("abc")]) })
+        {
+            var saved = (IReplicatedState)earlier;
+            Equal(3, saved.Into<Exact<List<WithBoth>>>().Data[0].Limit);
+            Equal(7, saved.Into<Exact<List<StructWithBoth>>>().Data[0].Limit);
+            Equal(new("abc"), saved.Into<Exact<List<Discounted>>>().Data[0]);
+            Equal(earlier.Digest(), saved.Into<Exact<List<Discounted>>>().Digest());
+            Contains("Stamped.Id, and its constructor gives it another value each time", await Refusal<List<Stamped>>(saved));
+            Contains("Demanding.Limit, and it is required", await Refusal<List<Demanding>>(saved));
+            Contains("Shortcut.Credit, and this build states no value", await Refusal<List<Shortcut>>(saved));
+        }
     }
 
     [Test]
@@ -244,6 +259,37 @@ static class UpgradeTests
     sealed record WithBoth(string Name)
     {
         public int Limit { get; init; } = Name.Length;
+    }
+
+    record struct StructWithBoth(string Name)
+    {
+        public int Limit { get; init; } = 7;
+    }
+
+    sealed record Discounted(string Name, int Count = 0)
+    {
+        public Discounted(string name, decimal discount)
+            : this(name) => Discount = discount;
+
+        public decimal Discount { get; init; }
+    }
+
+    sealed record Stamped(string Name)
+    {
+        public Guid Id { get; init; } = Guid.NewGuid();
+    }
+
+    sealed record Demanding(string Name)
+    {
+        public required int Limit { get; init; }
+    }
+
+    sealed record Shortcut(string Name, decimal Credit)
+    {
+        public Shortcut(string name)
+            : this(name, 5)
+        {
+        }
     }
 
     sealed record Titled(string Name, string? Title = null)

@@ -270,9 +270,9 @@ impl Cluster {
     pub(super) fn forward(&mut self, index: usize, text: &'static str) {
         self.next_token += 1;
         self.forwarded.insert(self.next_token, text.into());
-        let (token, until) = (RequestToken(self.next_token), self.now + Duration::from_secs(60));
+        let (token, until) = (RequestToken(self.next_token), Some(self.now + Duration::from_secs(60)));
         self.note(index, || format!("is asked to write [{text}]"));
-        self.members[index].inbox.push(Event::Forward(vec![Write { payload: text.into(), token, until }]));
+        self.members[index].inbox.push(Event::Writes(vec![Write { payload: text.into(), token, until }]));
     }
 
     fn end_forwarded(&mut self, index: usize, token: &RequestToken, outcome: Result<(), Fate>) {

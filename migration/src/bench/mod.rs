@@ -315,7 +315,7 @@ impl Bench {
             });
         }
 
-        let mut cluster = Cluster::start(template, hosts, READY_TIMEOUT).map_err(text)?;
+        let mut cluster = Cluster::found(template, hosts, READY_TIMEOUT)?;
         let primary = wait_for_working_primary(&mut cluster)?;
         Ok(Bench { cluster, primary, _network: network, _ports: leases })
     }

@@ -132,8 +132,12 @@ async fn measure(
     }
     let cost = Duration::from_secs(1) / options.capacity;
     let mut set = Vec::new();
+    let secret = rsl_core::replica::write_spare_secret(directory)?.unwrap_or_default();
     for member in &members {
-        let settings = Settings::new(directory, &member.id().to_string(), &members)?;
+        let (id, secret) = (member.id().to_string(), secret.clone());
+        rsl_core::replicated::init_directory(directory.join(&id))?;
+        let settings = Settings::new(directory, &id, &members)?
+            .setup(move |setup| setup.set("secret_file", &secret).expect("a setting"));
         set.push(Replicated::start(settings, move || Sleeper { cost, overslept: Duration::ZERO }).await?);
     }
 

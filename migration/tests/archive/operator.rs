@@ -118,7 +118,8 @@ fn a_refused_joiner_is_explained(protection: Protection, what: &str) {
     scene.write(1);
     let list = format!("101,102,{}", scene.set.members[3]);
     let refusal = |scene: &Scene| scene.rsl(&["member", "set", &founders(scene), &list]).unwrap_err();
-    assert_has(&refusal(&scene), "member 104 does not answer at its learn port: start it");
+    let silence = scene.rsl(&["member", "set", &founders(&scene), &list, "--timeout=8s"]).unwrap_err();
+    assert_has(&silence, "member 104 does not answer at its learn port: start it");
 
     for (wrong, what) in [(protection, what), (Protection::Nothing, "TLS")] {
         let (template, _) = wrong.apply(Service::InMemory, &scene.path("other keys"));

@@ -123,6 +123,7 @@ impl Scene {
         let (template, tls) = protection.apply(service, &home.path().join("keys"));
         let mut plan = Plan::new(size + spares, &[]);
         plan.hosts[..size].iter_mut().for_each(|host| host.members.truncate(size));
+        plan.marks_directories = !matches!(service, Service::Ported | Service::Pipelined);
         let set = plan.start_first(size, &template);
         Scene { set, archiver: None, template, tls, metrics: lease(1).unwrap().remove(0), writes: 0, home }
     }

@@ -101,7 +101,7 @@ impl DiskApplication for ChainFile {
 
 /// The file with the state on disk of this member directory.
 pub(crate) fn store_of(dir: &Path) -> PathBuf {
-    dir.with_extension("chain")
+    dir.with_extension("store").join("chain")
 }
 
 async fn answer<A: Replicable<Command = String>>(
@@ -203,11 +203,12 @@ pub(crate) fn run_if_asked() {
         if *kind == "memory" {
             serve(Replicated::start(settings, Chain::default).await.unwrap(), |chain| *chain, port).await;
         } else {
-            let path = store_of(Path::new(dir));
-            let kept =
-                fs::read(&path).map(|bytes| serde_json::from_slice(&bytes).unwrap()).unwrap_or_default();
-            let member =
-                Replicated::start_on_disk(settings, ChainFile { path, kept, has_digest }).await.unwrap();
+            let open = move |store: &Path| {
+                let path = store.join("chain");
+                let kept = fs::read(&path).map(|bytes| serde_json::from_slice(&bytes).unwrap());
+                StoreResult::Ok(ChainFile { path, kept: kept.unwrap_or_default(), has_digest })
+            };
+            let member = Replicated::start_on_disk(settings, open).await.unwrap();
             serve(member, |file| file.kept.0, port).await;
         }
     });

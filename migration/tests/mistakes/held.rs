@@ -1,5 +1,5 @@
-//! An upgrade with the setting `max_set_version`, and the ways back from it, as the manual has
-//! them [V7-53] [V7-63].
+//! An upgrade that is not finished, by default or by the setting `max_set_version`, and the ways back from
+//! it, as the manual has them [V7-53] [V7-63].
 
 use std::fs;
 
@@ -31,6 +31,7 @@ fn roll(set: &mut Set, ids: &[usize], version: u32) {
 fn founded(count: usize, version: u32, is_on_disk: bool) -> Set {
     let mut set = Set::stopped(count);
     set.founders = 3;
+    set.init();
     set.variables.extend([("RSL_MAX_CHECKPOINTS", "1"), ("RSL_MAX_LOGS", "1"), ("LUCK", "good")]);
     if is_on_disk {
         set.variables.insert("ON_DISK", "");
@@ -80,9 +81,9 @@ fn a_held_set_goes_back(old: u32, is_on_disk: bool, has_backup: bool) {
         // This would take the minute of its timeout, and lack these words, if it waited for the version.
         says(set.ask(id, APPEND), false, &format!("a member has the setting max_set_version = {old}"));
     }
-    let hold =
-        format!("the set has service version {old}\nmax_set_version is {old} at member 1, {old} at member 2");
-    until(|| set.rsl("member list data/4").is_ok_and(|list| list.contains(&hold)));
+    let version = format!("the set has service version {old}\n");
+    let hold = format!("\nmax_set_version is {old} at member 1, {old} at member 2");
+    until(|| set.rsl("member list data/4").is_ok_and(|list| list.contains(&version) && list.contains(&hold)));
 
     roll(&mut set, &[1, 2, 3, 4], old);
     set.write(4, r#"{"Put":["e","5"]}"#);
@@ -110,12 +111,11 @@ pub(crate) fn a_held_set_on_disk_goes_back() {
 pub(crate) fn a_held_set_goes_back_from_a_wrong_apply_and_is_then_upgraded() {
     let is_on_disk = false;
     let mut set = founded(3, 1, is_on_disk);
-    set.variables.extend([(HOLD, "1"), ("LUCK", "bad")]);
+    set.variables.insert("LUCK", "bad");
     roll(&mut set, &[1, 2, 3], 2);
     assert_eq!(set.write(1, r#"{"Draw":"c"}"#), "bad");
     checkpoint(&set, &[1, 2, 3]);
 
-    set.variables.remove(HOLD);
     set.variables.insert("LUCK", "good");
     for id in set.ids() {
         set.restart(id, 1);
@@ -126,14 +126,16 @@ pub(crate) fn a_held_set_goes_back_from_a_wrong_apply_and_is_then_upgraded() {
     all_read(&mut set, r#"{"a":"1","c":"good"}"#);
     checkpoint(&set, &[1, 2, 3]);
 
-    // The corrected build is held too, until the last member has restarted without the setting.
+    // The setting forbids the end of the upgrade, until the last member has restarted without it.
     set.variables.insert(HOLD, "1");
     roll(&mut set, &[1, 2, 3], 2);
     set.variables.remove(HOLD);
     roll(&mut set, &[1, 2], 2);
     checkpoint(&set, &[1]);
     says(set.ask(1, APPEND), false, "max_set_version = 1");
+    says(set.rsl("finish-upgrade data/1"), false, "member 3 has the setting max_set_version = 1");
     roll(&mut set, &[3], 2);
+    says(set.rsl("finish-upgrade data/1"), true, "the set has service version 2");
     until(|| has_version(&mut set, 1, 2));
     set.write(1, r#"{"Put":["b","2"]}"#);
     all_read(&mut set, r#"{"a":"1","b":"2","c":"good"}"#);
@@ -143,7 +145,6 @@ pub(crate) fn a_held_set_goes_back_from_a_wrong_apply_and_is_then_upgraded() {
 pub(crate) fn a_held_member_without_its_old_files_goes_back_as_with_a_lost_disk() {
     let is_on_disk = false;
     let mut set = founded(3, 1, is_on_disk);
-    set.variables.insert(HOLD, "1");
     roll(&mut set, &[1, 2, 3], 2);
     set.write(1, r#"{"Put":["b","2"]}"#);
     checkpoint(&set, &[1, 2, 3]);
@@ -157,7 +158,6 @@ pub(crate) fn a_held_member_without_its_old_files_goes_back_as_with_a_lost_disk(
 pub(crate) fn a_held_member_without_a_way_back_says_so_and_is_not_offered_for_a_rollback() {
     let is_on_disk = false;
     let mut set = founded(5, 1, is_on_disk);
-    set.variables.insert(HOLD, "1");
     roll(&mut set, &[1, 2, 3], 2);
     checkpoint(&set, &[1, 2, 3]);
 

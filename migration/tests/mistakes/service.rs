@@ -106,8 +106,8 @@ struct Stored {
 }
 
 impl Stored {
-    fn open() -> StoreResult<Stored> {
-        let file = PathBuf::from(format!("store-{}", variable("MEMBER")));
+    fn open(directory: &std::path::Path) -> StoreResult<Stored> {
+        let file = directory.join("keys");
         let (values, notes) =
             if file.exists() { serde_json::from_slice(&fs::read(&file)?)? } else { Default::default() };
         Ok(Stored { keys: Keys { values, seconds: 0 }, notes, file })
@@ -181,7 +181,7 @@ async fn start() -> StoreResult<()> {
         Settings::joining(variable("DATA"), members[id - 1].clone())
     };
     if env::var_os("ON_DISK").is_some() {
-        serve(Replicated::start_on_disk(settings, Stored::open()?).await?, |stored| &stored.keys).await
+        serve(Replicated::start_on_disk(settings, Stored::open).await?, |stored| &stored.keys).await
     } else {
         serve(Replicated::start(settings, Keys::default).await?, |keys| keys).await
     }

@@ -48,6 +48,7 @@ impl Drop for Set {
 impl Set {
     pub(crate) fn start(count: usize, version: u32) -> Set {
         let mut set = Set::stopped(count);
+        set.init();
         set.ids().for_each(|id| set.restart(id, version));
         set
     }
@@ -67,6 +68,12 @@ impl Set {
                 .success()
         );
         set
+    }
+
+    /// Lets the founders begin their set.
+    pub(crate) fn init(&self) {
+        let directories: Vec<_> = (1..=self.founders).map(|id| format!("data/{id}")).collect();
+        self.rsl(&format!("init {}", directories.join(" "))).unwrap();
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = usize> + use<> {

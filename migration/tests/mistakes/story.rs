@@ -87,8 +87,15 @@ fn version_2_comes_too_early(set: &mut Set) {
         all_read(set, r#"{"a":"1"}"#);
     }
     the_tool_shows_versions(set, [2, 2, 1], 1);
+    says(set.rsl("finish-upgrade data/1"), false, "member 3 still has version 1");
     set.restart(3, 2);
-    until(|| set.ask(3, append).is_ok_and(|value| value == "2"));
+    until(|| {
+        set.rsl("member list data/1").is_ok_and(|list| list.contains("upgrade to version 2 is pending"))
+    });
+    says(set.ask(3, append), false, "rsl finish-upgrade");
+    the_tool_shows_versions(set, [2, 2, 2], 1);
+    says(set.rsl("finish-upgrade data/1"), true, "the set has service version 2");
+    assert_eq!(set.write(3, append), "2");
     the_tool_shows_versions(set, [2, 2, 2], 2);
     set.write(3, r#"{"Put":["b","2"]}"#);
     set.restart(3, 1);

@@ -26,7 +26,7 @@ fn until_it_asks_for_init(set: &mut Set, place: usize) {
 
 #[test]
 fn a_set_begins_after_init_and_not_again_after_the_loss_of_its_disks() {
-    let plan = Plan::new(3, &["--new-service"]).beyond_loopback();
+    let plan = Plan::new(3, &["--new-service"]).unmarked();
     init(&plan.hosts[0].dir).unwrap();
     let mut set = plan.start(&ours());
     until_it_asks_for_init(&mut set, 1);
@@ -51,6 +51,39 @@ fn a_set_begins_after_init_and_not_again_after_the_loss_of_its_disks() {
     until_it_asks_for_init(&mut set, 2);
 }
 
+/// Runs `rsl init` in `base`, and returns its exit code.
+fn init_in(base: &Path, arguments: &str) -> i32 {
+    let done = Command::new(RSL).arg("init").args(arguments.split(' ')).current_dir(base).output().unwrap();
+    done.status.code().unwrap()
+}
+
+#[test]
+fn init_succeeds_only_where_a_member_finds_the_mark() {
+    let base = tempfile::tempdir().unwrap();
+    let is_marked = |name| base.path().join(name).join("founder").exists();
+    assert_eq!(init_in(base.path(), "data/1 data/2"), 0);
+    assert!(is_marked("data/1") && is_marked("data/2"));
+    assert_eq!(init_in(base.path(), "data/1"), 0);
+
+    // Either could be a data directory.
+    assert_eq!(init_in(base.path(), "volume"), 1);
+    assert_eq!(init_in(base.path(), "data/3 data/west"), 1);
+    assert!(!is_marked("volume") && !is_marked("data/3"));
+    assert_eq!(init_in(base.path(), "volume --id 7"), 0);
+    assert!(is_marked("volume/7"));
+    assert_eq!(init_in(base.path(), "volume/8 --id 8"), 1);
+    assert!(!base.path().join("volume/8").exists());
+}
+
+#[test]
+fn init_marks_nothing_in_a_set_that_has_begun() {
+    let set = stopped_with_history();
+    assert_eq!(init_in(&set.base, "volume/102 volume/101"), 3);
+    assert_eq!(init_in(&set.base, "volume --id 101"), 3);
+    assert_eq!(init_in(&set.base, "volume/101 --id 101"), 3);
+    assert!(!set.path("volume/102").exists());
+}
+
 #[test]
 fn a_start_deletes_a_mark_beside_a_history() {
     let mut set = Plan::new(2, &["--new-service"]).start(&ours());
@@ -64,12 +97,12 @@ fn a_start_deletes_a_mark_beside_a_history() {
 
 #[test]
 fn a_ported_service_needs_no_mark() {
-    Plan::new(1, &[]).beyond_loopback().start(&ours()).replicate_with_retries("replicate 11", 1);
+    Plan::new(1, &[]).start(&ours()).replicate_with_retries("replicate 11", 1);
 }
 
 #[test]
 fn a_bootstrap_is_no_mark() {
-    let mut set = Plan::new(1, &["--new-service", "--new-api"]).beyond_loopback().start(&ours());
+    let mut set = Plan::new(1, &["--new-service", "--new-api"]).unmarked().start(&ours());
     let bootstrap = format!("bootstrap {} 1", Member::list(&set.members));
     assert_eq!(set.ask(0, &bootstrap)["rc"], "RSLBootstrapFailed");
     set.until_said(0, &["Bootstrap has timed out", "rsl init"]);
@@ -90,6 +123,10 @@ fn stopped_with_history() -> Set {
 
 /// Starts the member, which must name `history` and wait until it starts again without that.
 fn assert_waits_for(mut set: Set, history: &Path) {
+    // The search stops an `rsl init` that was pasted from the first installation.
+    let host = set.cluster.host(0).settings();
+    fs::create_dir_all(host.dir.join(&host.member.id)).unwrap();
+    fs::write(host.dir.join(&host.member.id).join("founder"), "").unwrap();
     set.restart(0);
     set.until_said(0, &["its directory is empty, but", history.to_str().unwrap(), "has a history"]);
     assert_eq!(set.cluster.primary(), None);

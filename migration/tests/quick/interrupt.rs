@@ -82,3 +82,20 @@ fn a_hang_up_is_not_handled() {
         assert_eq!(end_with("-HUP", &mut host).signal(), Some(1));
     }
 }
+
+/// The system delivers a signal to process 1 only if that has a handler.
+#[cfg(target_os = "linux")]
+#[test]
+#[ignore = "needs root, for a namespace of processes"]
+fn a_command_ends_as_process_1_too() {
+    let mut command = Command::new("unshare");
+    command.args(["--pid", "--kill-child", env!("CARGO_BIN_EXE_rsl"), "decode"]);
+    let mut outer = command.stdin(std::process::Stdio::piped()).spawn().unwrap();
+    let children = format!("/proc/{0}/task/{0}/children", outer.id());
+    until(|| {
+        let inner = std::fs::read_to_string(&children).unwrap_or_default();
+        Command::new("kill").args(inner.split_whitespace()).output().unwrap();
+        outer.try_wait().unwrap().is_some()
+    });
+    assert_eq!(outer.wait().unwrap().code(), Some(143));
+}

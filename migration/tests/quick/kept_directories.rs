@@ -371,5 +371,5 @@ fn a_marked_directory_begins_a_set() {
     let base = tempfile::tempdir().unwrap();
     let mut plan = Plan::with_ids(base.path(), &["101"], &["--new-service"]);
     plan.hosts[0].dir = copy("founder", base.path());
-    plan.beyond_loopback().start(&ours()).replicate_with_retries("replicate 11", 1);
+    plan.unmarked().start(&ours()).replicate_with_retries("replicate 11", 1);
 }

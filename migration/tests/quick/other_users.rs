@@ -61,3 +61,35 @@ fn a_member_sends_nothing_to_another_user_at_the_port_of_a_member() {
     set.restart(1);
     set.until_said(0, &[&address, "belongs to the user 60002"]);
 }
+
+/// A user namespace shows every user that it does not map as `nobody`.
+#[test]
+#[ignore = "needs root, or the right to create a user namespace"]
+fn where_callers_cannot_be_told_apart_only_the_demo_starts_without_a_secret() {
+    let place = tempfile::tempdir().unwrap();
+    let as_nobody = |words: &str| {
+        let mut command = Command::new("unshare");
+        command.args(["--map-user=65534", "--map-group=0", RSL]).args(words.split(' '));
+        let done = command.current_dir(&place).output().unwrap();
+        (done.status.success(), String::from_utf8([done.stdout, done.stderr].concat()).unwrap())
+    };
+    let (has_run, said) =
+        as_nobody("replica --new-service --id 1 --dir . --version 6 --members 1@127.0.0.1:1");
+    assert!(!has_run && said.contains("secret") && said.contains("trust_network"), "{said}");
+    let (has_run, said) = as_nobody("demo --requests 100 --kills 0");
+    assert!(has_run, "{said}");
+}
+
+/// [V7-69]
+#[test]
+#[ignore = "needs root, to act as other users"]
+fn init_refuses_a_directory_that_root_has_made_in_the_volume_of_a_user() {
+    let volume = tempfile::tempdir().unwrap();
+    let directory = volume.path().join("1");
+    std::fs::create_dir(&directory).unwrap();
+    let init = || Command::new(RSL).arg("init").arg(&directory).output().unwrap().status.code();
+    std::os::unix::fs::chown(&volume, Some(60001), None).unwrap();
+    assert_eq!(init(), Some(1));
+    std::os::unix::fs::chown(&directory, Some(60001), None).unwrap();
+    assert_eq!(init(), Some(0));
+}

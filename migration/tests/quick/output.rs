@@ -37,6 +37,21 @@ fn rsl(words: &[&str], dir: &Path) -> Command {
     command
 }
 
+/// A supervisor can restart only a replica that exits.
+#[test]
+fn a_replica_that_cannot_start_exits_although_its_pipe_is_full() {
+    let dir = damaged_directory();
+    let (_reader, mut writer) = std::io::pipe().unwrap();
+    // The capacity of a pipe on Linux.
+    std::io::Write::write_all(&mut writer, &vec![b'x'; 64 << 10]).unwrap();
+    let words =
+        ["replica", "--id", "1", "--dir", "DIR/0.log", "--version", "6", "--members", "1@127.0.0.1:1"];
+    let mut command = rsl(&words, dir.path());
+    let mut child = command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
+    test_support::until(|| child.try_wait().unwrap().is_some());
+    assert!(!child.wait().unwrap().success());
+}
+
 /// A tool keeps its exit code when its output pipe is closed. On a full disk it reports the error,
 /// and never exits with 0.
 #[test]

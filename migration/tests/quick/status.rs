@@ -146,7 +146,8 @@ fn the_sets_of_the_replicas_are_shown() {
 #[test]
 fn a_member_that_is_too_old_is_named() {
     let directory = DirectoryId::from_bytes([0xD1; 16]).unwrap();
-    let word = Announcement::new(1, directory, Ipv4Addr::LOCALHOST, 20_000, 20_001);
+    let mut word = Announcement::new(1, directory, Ipv4Addr::LOCALHOST, 20_000, 20_001);
+    word.features = Announcement::REQUEST_HASHES - 1;
     let run = |command: &str| {
         let (port, _) = learn_port_of(ProtocolVersion::V6, "alpha", Some(word));
         Command::new(env!("CARGO_BIN_EXE_rsl")).args([command, &port]).output().unwrap()
@@ -157,7 +158,7 @@ fn a_member_that_is_too_old_is_named() {
     let refused = run("checkpoint");
     let error = String::from_utf8(refused.stderr).unwrap();
     assert_eq!(refused.status.code(), Some(1));
-    assert!(error.contains("member alpha runs a release before 1.5.0"), "{error}");
+    assert!(error.contains("member alpha runs a release before 2.0.0"), "{error}");
 }
 
 /// A replica that is still initializing may need the operator.

@@ -94,7 +94,8 @@ fn check_seal(command: &Payment) {
     let text = String::from_utf8(bytes).expect("JSON is text");
     if !text.contains(NEW_FIELD) {
         let later = text.replacen('{', &format!("{{\"{NEW_FIELD}\":1,"), 1);
-        let (without_field, is_whole) = Payment::decode_watched(later.as_bytes()).expect("`serde` ignores the field");
+        let (without_field, is_whole) =
+            Payment::decode_watched(later.as_bytes()).expect("`serde` ignores the field");
         assert!(!is_whole, "a command with an unknown field is checked");
         let error = without_field.check_whole(later.as_bytes()).expect_err("a field was dropped");
         assert!(error.to_string().contains(NEW_FIELD), "{error}");

@@ -49,6 +49,8 @@ pub(super) enum Closed {
     Evicted,
     #[error("no complete packet arrived in time")]
     Silent,
+    #[error("it would be no better than the open one")]
+    NotNeeded,
     /// TLS has failed: only one end uses it, or one end has rejected the other [TLS-31].
     #[error("{0}")]
     Tls(io::Error),
@@ -294,6 +296,11 @@ impl Connection {
     /// Whether an accepted connection has not completed its TLS handshake.
     pub(super) fn is_handshaking(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| !tls.is_ready())
+    }
+
+    /// See [`Session::outgoing_secrets`].
+    pub(super) fn outgoing_secrets(&self) -> usize {
+        self.tls.as_ref().map_or(0, Session::outgoing_secrets)
     }
 
     /// Why this connection must end now that `tls` has the settings in `mode`, if it must.

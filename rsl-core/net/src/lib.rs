@@ -47,6 +47,7 @@ mod peer;
 mod peers;
 mod poller;
 mod queue;
+mod renewal;
 mod sending;
 mod service;
 mod settings;
@@ -62,6 +63,7 @@ use rsl_core_protocol::{engine, types, wire};
 use rsl_core_system::{descriptors, limits, threads};
 
 pub use deliver::NetEvent;
+pub use local_users::write_spare_secret;
 pub use peer::PeerHealth;
 pub use poller::Waker;
 pub use rsl_core_system::sockets::before_read;

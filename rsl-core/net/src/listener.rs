@@ -22,8 +22,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The listener of the packet port or of the learn port.
 #[derive(Debug)]
 pub(crate) struct Listener {
-    _not_inherited: NotInherited,
-    socket: TcpListener,
+    /// `None` once the listener is closed.
+    socket: Option<(NotInherited, TcpListener)>,
     /// Whether the socket is registered with the poller. The polling thread registers it in the first
     /// `accept`, because the thread that starts the replica may exit early. Wine sometimes loses the poll
     /// requests of an exited thread, and the port would then never accept a connection.
@@ -36,18 +36,16 @@ pub(crate) struct Listener {
 
 impl Listener {
     /// Wraps `socket` in a `Listener` whose first call of `accept` is due at once.
-    pub(crate) fn new(socket: std::net::TcpListener, refuses_other_users: bool) -> io::Result<Listener> {
-        let own_user_only = if refuses_other_users { OwnUserOnly::new(socket.local_addr()?) } else { None };
+    pub(crate) fn new(socket: std::net::TcpListener, refuses_other_users: bool) -> Listener {
         let socket = TcpListener::from_std(socket);
         let accept_at = Some(Instant::default());
-        Ok(Listener {
-            _not_inherited: NotInherited::new(&socket),
-            socket,
+        Listener {
+            socket: Some((NotInherited::new(&socket), socket)),
             is_registered: false,
             accept_at,
             errors: LogLimit::default(),
-            own_user_only,
-        })
+            own_user_only: refuses_other_users.then(OwnUserOnly::default),
+        }
     }
 
     /// Fails if the listener would refuse the user who listens at `member`.
@@ -56,7 +54,11 @@ impl Listener {
     }
 
     pub(crate) fn address(&self) -> io::Result<SocketAddrV4> {
-        self.socket.local_addr().map(of_socket)
+        self.socket.as_ref().ok_or(io::ErrorKind::NotConnected)?.1.local_addr().map(of_socket)
+    }
+
+    pub(crate) fn close(&mut self) {
+        self.socket = None;
     }
 
     /// Notes that a connection is waiting. This does not end a pause after a failure.
@@ -77,12 +79,13 @@ impl Listener {
         poller: &Poller,
     ) -> io::Result<Option<(TcpStream, SocketAddrV4)>> {
         use io::ErrorKind::{ConnectionAborted, ConnectionReset, Interrupted, WouldBlock};
+        let Some((_, listener)) = &mut self.socket else { return Ok(None) };
         while self.accept_at.is_some_and(|at| at <= now) {
             if !self.is_registered {
-                poller.registry().register(&mut self.socket, poller.listener_token(), Interest::READABLE)?;
+                poller.registry().register(listener, poller.listener_token(), Interest::READABLE)?;
                 self.is_registered = true;
             }
-            match self.socket.accept() {
+            match listener.accept() {
                 Ok((socket, remote)) => {
                     let users = self.own_user_only.as_mut();
                     let is_admitted = users.is_none_or(|users| users.admits(now, &socket, remote));
@@ -119,7 +122,7 @@ mod tests {
         let mut poller = Poller::new(None).unwrap();
         let socket = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         socket.set_nonblocking(true).unwrap();
-        let mut listener = Listener::new(socket, false).unwrap();
+        let mut listener = Listener::new(socket, false);
         let (address, now) = (listener.address().unwrap(), Instant::default());
         let accepts = |listener: &mut Listener, poller: &Poller, client: &std::net::TcpStream| {
             let (_, remote) = listener.accept(now, poller).unwrap().expect("a connection waits");

@@ -2,7 +2,8 @@
 //! listens only on loopback. They could otherwise copy the data that its directory hides from them [DEC-31].
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 
 use mio::net::TcpStream;
 use rsl_core_system::owners::{self, Owner};
@@ -20,20 +21,6 @@ pub(crate) struct OwnUserOnly {
 }
 
 impl OwnUserOnly {
-    /// For the member that listens at `address`. `None` if the system does not tell who owns a socket.
-    pub(crate) fn new(address: SocketAddr) -> Option<OwnUserOnly> {
-        match owner(address, None) {
-            Ok(Some(_)) => return Some(OwnUserOnly::default()),
-            answer if cfg!(target_os = "linux") => tracing::warn!(
-                ?answer,
-                "the system does not tell who owns a socket, so every user of this machine can read and change \
-                 the data through {address}. To prevent that, give the set a secret (RSL_SECRET_FILE)"
-            ),
-            _ => {}
-        }
-        None
-    }
-
     /// Whether to keep the connection that has been accepted from `caller`.
     pub(crate) fn admits(&mut self, now: Instant, socket: &TcpStream, caller: SocketAddr) -> bool {
         let who = match socket.local_addr().and_then(|own| owner(caller, Some(own))) {
@@ -60,6 +47,19 @@ impl OwnUserOnly {
         }
         Ok(())
     }
+}
+
+/// For sets that run inside one test or tool: writes a new secret into `directory` and returns its file, if
+/// the system does not tell who calls a port on loopback.
+///
+/// # Errors
+/// When the file cannot be written.
+pub fn write_spare_secret(directory: &Path) -> io::Result<Option<PathBuf>> {
+    if owners::check_support(Ipv4Addr::LOCALHOST.into()).is_ok() {
+        return Ok(None);
+    }
+    let path = directory.join("secret");
+    crate::tls::write_new_secret(&path).map(|()| Some(path))
 }
 
 /// Explains to a caller why the member at `server` has closed the connection, if another user runs it.

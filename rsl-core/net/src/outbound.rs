@@ -6,6 +6,7 @@
 //! without a greeting imitates a legacy replica.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
@@ -91,6 +92,15 @@ impl Outbounds {
 
     pub(super) fn with_token(&mut self, token: usize) -> Option<&mut Outbound> {
         self.get_mut(*self.tokens.get(&token)?)
+    }
+
+    /// Makes `connection` that of its address, which has an entry without one.
+    fn install(&mut self, connection: Connection) {
+        let address = connection.remote;
+        self.tokens.extend(usize::try_from(connection.id.0).map(|token| (token, address)));
+        if let Some(outbound) = self.get_mut(address) {
+            outbound.connection = Some(connection);
+        }
     }
 
     /// Ends the pause after a failed TLS handshake with `address`.
@@ -190,6 +200,8 @@ impl PacketService {
         }
         for address in connected {
             self.greet(now, address);
+            // The peer may still present a secret that is on its way out.
+            self.look_for_renewals(now);
         }
     }
 
@@ -243,8 +255,7 @@ impl PacketService {
             outbound.connection.as_ref().is_some_and(|connection| connection.local_ip() != Some(listed))
         };
         for remote in self.outbound.addresses(has_other_source) {
-            let reason =
-                std::io::Error::other("it does not come from the address of this replica's host name");
+            let reason = io::Error::other("it does not come from the address of this replica's host name");
             self.close_outbound(now, remote, &reason.into(), events);
         }
     }
@@ -470,39 +481,41 @@ impl PacketService {
 
     #[cold]
     fn dial(&mut self, now: Instant, address: SocketAddrV4) -> Result<(), Closed> {
-        let token = self.poller.new_token();
         let Some(outbound) = self.outbound.get_mut(address) else {
             return Ok(());
         };
         outbound.last_attempt = now;
         outbound.next_attempt = now + RECONNECT_PAUSE;
+        let connection = self.connect(now, address).inspect_err(|_| self.stats.connect_failures += 1)?;
+        self.outbound.install(connection);
+        Ok(())
+    }
+
+    /// Begins to open a connection.
+    pub(super) fn connect(&mut self, now: Instant, address: SocketAddrV4) -> io::Result<Connection> {
         let local =
             socket::listed_source(&self.own_addresses, address).unwrap_or(*self.settings.address.ip());
-        let connect = || socket::connect(local, address);
-        let is_allowed = self.listener.may_dial(now, crate::address::real(address));
-        let connection = is_allowed.and_then(|()| limits::open_reserved(connect)).and_then(|socket| {
-            let socket = TcpStream::from_std(socket);
-            let registry = self.poller.registry();
-            Connection::new(
-                socket,
-                registry,
-                token,
-                Direction::Outbound,
-                address,
-                &self.settings,
-                self.tls_state.tls(),
-            )
-        });
-        match connection {
-            Ok(connection) => {
-                outbound.connection = Some(connection.with_stall_timeout(self.stall_timeout));
-                self.outbound.tokens.insert(token.0, address);
-                Ok(())
-            }
-            Err(error) => {
-                self.stats.connect_failures += 1;
-                Err(error.into())
-            }
+        self.listener.may_dial(now, real(address))?;
+        let socket = TcpStream::from_std(limits::open_reserved(|| socket::connect(local, address))?);
+        let token = self.poller.new_token();
+        let (registry, tls) = (self.poller.registry(), self.tls_state.tls());
+        let connection =
+            Connection::new(socket, registry, token, Direction::Outbound, address, &self.settings, tls)?;
+        Ok(connection.with_stall_timeout(self.stall_timeout))
+    }
+
+    /// Puts an open connection in the place of the one to the same address. Packets may be lost, as when a
+    /// connection closes, but the peer does not count as unreachable.
+    pub(super) fn replace_outbound(&mut self, now: Instant, connection: Connection) {
+        let address = connection.remote;
+        let Some(outbound) = self.outbound.get_mut(address) else { return self.ended.push(connection.id) };
+        let packets = outbound.queue.clear();
+        if let Some(old) = outbound.connection.take() {
+            self.ended.push(old.id);
+            self.outbound.tokens.retain(|_, known| *known != address);
         }
+        self.outbound.install(connection);
+        self.abort_packets(now, address, packets);
+        tracing::info!(address = %real(address), "a connection was renewed with the first secret");
     }
 }

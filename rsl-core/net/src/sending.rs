@@ -19,12 +19,8 @@ impl PacketService {
     /// # Errors
     /// When the message cannot be encoded in its version [HARD-13]. Then nothing is sent.
     pub fn send(&mut self, now: Instant, to: Destination, message: &Message) -> Result<(), EncodeError> {
-        // The message `Chosen` is a status response whose announcement carries the committed decree.
-        let is_chosen = matches!(message, Message::StatusResponse(answer) if answer.is_chosen());
-        let chosen_decree = is_chosen.then(|| message.header().decree);
         let lane = self.lane_answer(to, message);
-        let announcement =
-            self.greeting.as_ref().map(|greeting| greeting.announcement.with(chosen_decree, lane));
+        let announcement = self.greeting.as_ref().map(|greeting| greeting.announcement.with_lane(lane));
         let frame = Frame::new(message, announcement.as_ref())?;
         let is_linked_vote = matches!(message, Message::Vote(vote) if vote.is_linked());
         let is_pipelined = is_linked_vote || matches!(message.kind(), Kind::Forward | Kind::ForwardPlaced);

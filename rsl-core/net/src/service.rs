@@ -22,6 +22,7 @@ use super::peer::Peer;
 use super::peers::Peers;
 use super::poller::{Poller, Waker};
 use super::queue::Frame;
+use super::renewal::Renewals;
 use super::socket::{self, Service};
 use super::tls::Tls;
 use super::tls_peers::TlsState;
@@ -52,6 +53,7 @@ pub struct PacketService {
     pub(super) listener: Listener,
     pub(super) inbound: Inbounds,
     pub(super) outbound: Outbounds,
+    pub(super) renewals: Renewals,
     pub(super) peers: Peers,
     pub(super) reception: Reception,
     /// The first message on each new connection, which describes this replica. `None` if the service imitates
@@ -97,12 +99,13 @@ impl PacketService {
         let poller = Poller::new(place.as_ref())?;
         let socket = socket::listen(settings.address, Service::Packets, settings.bind_retry, stop)?;
         Ok(PacketService {
-            listener: Listener::new(socket, settings.refuses_other_users)?,
+            listener: Listener::new(socket, settings.refuses_other_users),
             poller,
             stall_timeout: socket::STALL,
             own_addresses: Vec::new(),
             inbound: Inbounds::new(),
             outbound: Outbounds::default(),
+            renewals: Renewals::default(),
             peers: Peers::default(),
             reception: Reception::new(settings.alert_size),
             greeting: None,
@@ -323,6 +326,9 @@ impl PacketService {
     fn serve_connections(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         self.read_outbound(now, events);
         self.read_inbound(now, events);
+        if self.renewals.check_at.is_some() {
+            self.renew_connections(now, events);
+        }
         self.exchange_lanes(now);
         self.enforce_memory_limit();
         self.accept(now);
@@ -331,6 +337,15 @@ impl PacketService {
             self.expire(now, events);
         }
         self.write(now, events);
+    }
+
+    /// Closes the port and all connections, for good. The peers then need not wait for answers from a replica
+    /// that is still finishing its work.
+    pub fn close(&mut self) {
+        self.listener.close();
+        self.inbound = Inbounds::new();
+        self.outbound = Outbounds::default();
+        self.renewals = Renewals::default();
     }
 
     /// Closes an inbound connection and drops everything queued on it. Outbound connections stay
@@ -345,7 +360,8 @@ impl PacketService {
     pub(super) fn connection(&mut self, token: usize) -> Option<&mut Connection> {
         match self.outbound.with_token(token) {
             Some(outbound) => outbound.connection.as_mut(),
-            None => self.inbound.get_mut(token).map(|inbound| &mut inbound.connection),
+            None if let Some(inbound) = self.inbound.get_mut(token) => Some(&mut inbound.connection),
+            None => self.renewals.connection(token),
         }
     }
 

@@ -64,6 +64,7 @@ impl PacketService {
             self.close_outbound(now, address, &Closed::Tls(reason), events);
         }
         self.tls_state.checked_mode = mode;
+        self.look_for_renewals(now);
         self.pending_work.has_events = true;
     }
 }

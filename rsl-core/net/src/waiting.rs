@@ -84,6 +84,7 @@ impl PacketService {
             include(inbound.deadline(self.settings.send_timeout));
         }
         include(self.inbound.report_deadline());
+        include(self.renewals.check_at);
         self.pending_work.timer = deadline;
         self.pending_work.has_packets = false;
     }

@@ -34,7 +34,7 @@ mod state_check;
 
 pub use execution::{
     Attempts, CopyPosition, CopyStep, ExecutionDisk, ExecutionDriver, Executor, Host, Performed, Proof,
-    Recipient, Restoring, SPARES_PRIMARY, Snapshot, SnapshotSave, WholeState,
+    Recipient, Restoring, SPARES_PRIMARY, Snapshot, SnapshotSave, WholeState, WitnessHost,
 };
 pub use node::membership::addresses::{HostNames, is_move, is_same_place};
 pub use node::membership::review::{Change, ChangeRefused, Check, LastChange};
@@ -46,8 +46,8 @@ pub use node::{
 use rsl_core_protocol::{engine, format, types, wire};
 use rsl_core_storage as storage;
 pub use shared::{
-    CallbackLock, Checks, Cookie, Due, ExecutionOrder, Grouping, Inside, NextVote, NodeState, Notification,
-    Progress, Refused, RequestQueue, ServiceState, Step, Stopwatch, Stored,
+    CallbackLock, Checks, Cookie, Due, Early, ExecutionOrder, Grouping, Inside, NextVote, NodeState,
+    Notification, Progress, Refused, RequestQueue, ServiceState, Step, Stopwatch, Stored,
 };
 pub use state_check::samples_differ;
 

@@ -14,7 +14,7 @@ fn a_busy_primary_stays_in_office() {
     let mut runs = 0;
     let mut promotions = 0;
     for seed in 0..20 {
-        let mut plan = Plan::new(seed, Profile::Ci);
+        let mut plan = Plan::at_one_site(seed, Profile::Ci);
         // Use only sets of at least three, in which every machine is a member from the start.
         if plan.initial < 3 || plan.initial != plan.versions.len() || plan.bootstrap {
             continue;
@@ -49,7 +49,7 @@ fn a_busy_primary_stays_in_office() {
 fn a_slow_link_keeps_its_connection() {
     let mut runs = 0;
     for seed in 0..20 {
-        let mut plan = Plan::new(seed, Profile::Ci);
+        let mut plan = Plan::at_one_site(seed, Profile::Ci);
         if plan.initial < 3 || plan.initial != plan.versions.len() || plan.bootstrap {
             continue;
         }

@@ -55,6 +55,8 @@
 //! | liveness | all are healed | `World::examine`: each member is ready, reads, forwards, and takes over |
 //! | quiet | all are examined | `World::watch_quiet`: digests keep to their share of the time, and an idle set stops writing |
 //! | non-voting | a message leaves | `Checker::sent`: a non-voting member sends no Prepare, promise, vote or acknowledgement |
+//! | V7-71 | all are healed | `World::examine`, `World::check_lead`: the lead goes to the highest rank, and not to an equal one |
+//! | V7-72, V7-73 | a witness votes or proposes | `World::check_files_of_witness`, `World::check_proposal`: its files give the whole state; it proposes no new request |
 //! | checked change | a primary accepts it | `World::submit_change`: a majority of the new voters runs |
 //! | new set | a tool has run | `World::make_new_set`: the set serves, with all that a directory had executed |
 //! | linearizability | a request is executed | `Checker::ended_well`: it follows all requests that were answered before it was submitted |
@@ -130,6 +132,13 @@ pub fn simulate(seed: u64, profile: Profile, print: Option<Printer<'_>>) -> Outc
     simulate_plan(&Plan::new(seed, profile), print)
 }
 
+/// Whether the set of a seed has a witness, or may get one.
+#[must_use]
+pub fn has_witness(seed: u64, profile: Profile) -> bool {
+    let plan = if profile == Profile::Overload { overload::plan_of(seed) } else { Plan::new(seed, profile) };
+    !plan.sites.witnesses.is_empty()
+}
+
 /// Calls `run`, and returns the rule that it breaks. A panic counts as a violation too.
 fn violation_of(run: impl FnOnce() -> Result<(), Violation>) -> Option<Violation> {
     match catch_unwind(AssertUnwindSafe(run)) {
@@ -148,6 +157,23 @@ fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
     let mut world = World::new(plan, Trace::new(print));
     let violation = violation_of(|| world.run());
     Outcome::of(&world, violation)
+}
+
+/// Runs the faults of a plan with the timings from its seed on, until a run `is_wanted`. None may break a
+/// rule.
+#[cfg(test)]
+#[track_caller]
+fn reach_outcome(plan: &Plan, mut is_wanted: impl FnMut(&Outcome, &[String]) -> bool) {
+    for seed in (plan.seed..).take(600) {
+        let mut log = Vec::new();
+        let outcome =
+            simulate_plan(&Plan { seed, ..plan.clone() }, Some(&mut |line| log.push(line.to_owned())));
+        assert_eq!(outcome.violation, None, "seed {seed}");
+        if is_wanted(&outcome, &log) {
+            return;
+        }
+    }
+    panic!("no run gets there");
 }
 
 /// Describes the faults that a failing seed needs in order to fail. It leaves faults out as long as the same

@@ -8,6 +8,7 @@ mod fault;
 mod limits;
 mod node;
 mod service;
+mod sites;
 mod slips;
 mod swarm;
 
@@ -29,6 +30,7 @@ use rsl_core_protocol::engine::{Parameters, Window};
 use rsl_core_protocol::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_core_storage::Retention;
 pub(super) use service::{Incident, Service};
+use sites::Sites;
 pub(super) use slips::{Slips, Step};
 
 /// Learn port of every member.
@@ -167,6 +169,7 @@ pub(super) struct Plan {
     pub(super) non_voting: u64,
     pub(super) service: Service,
     pub(super) node: NodePlan,
+    pub(super) sites: Sites,
     /// A primary refuses a change of members unless a majority of the new members runs.
     pub(super) checks_changes: bool,
     /// The node that asks for leadership.
@@ -187,6 +190,11 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(seed: u64, profile: Profile) -> Plan {
+        Plan::at_one_site(seed, profile).with_sites()
+    }
+
+    /// The plan of a seed without witnesses, ranks and compression.
+    pub(super) fn at_one_site(seed: u64, profile: Profile) -> Plan {
         let mut plan = Plan::of_profile(seed, profile).with_decay(profile);
         plan.needs_marks = profile != Profile::Mixed && Rng::new(seed, 91).chance(400);
         plan
@@ -347,6 +355,7 @@ impl Plan {
             non_voting: 0,
             service: Service::default(),
             node: NodePlan::default(),
+            sites: Sites::default(),
             checks_changes: false,
             preferred: None,
             copy_takes: Duration::ZERO,
@@ -418,7 +427,7 @@ impl Plan {
 
     /// The first members. Their ids are 1, 2, and so on, which every protocol version can encode.
     pub(super) fn members(&self) -> Arc<MemberSet> {
-        member_set(0..self.initial)
+        self.list_of(0..self.initial)
     }
 }
 

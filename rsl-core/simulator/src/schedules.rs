@@ -4,6 +4,7 @@
 mod founding;
 mod guarantees;
 mod overload;
+mod sites;
 mod successors;
 
 use std::time::Duration;
@@ -25,7 +26,7 @@ const MAX_RUNS: usize = 60;
 
 /// Sets of a `Replicated` with the shipped defaults and a sound network, and these faults at their seconds.
 fn sets(members: usize, faults: &[(u32, Fault)]) -> impl Iterator<Item = Plan> {
-    let plans = (0..).map(|seed| Plan::new(seed, Profile::Belonging));
+    let plans = (0..).map(|seed| Plan::at_one_site(seed, Profile::Belonging));
     plans.filter(|plan| plan.service.is_replicated).take(MAX_RUNS).map(move |plan| Plan {
         initial: members,
         begins_as_legacy: vec![false; members],
@@ -44,7 +45,7 @@ fn sets(members: usize, faults: &[(u32, Fault)]) -> impl Iterator<Item = Plan> {
 
 /// The plan of a seed that reaches a rare course of events in a set that needs no marks.
 fn pinned(seed: u64, profile: Profile) -> Plan {
-    Plan { needs_marks: false, ..Plan::new(seed, profile) }
+    Plan { needs_marks: false, ..Plan::at_one_site(seed, profile) }
 }
 
 /// The plan for a service with callbacks, which forwards a write without waiting for the members' clocks.
@@ -299,7 +300,7 @@ fn the_only_log_with_the_newest_entries_goes_bad() {
 }
 
 /// Each log entry holds one request, and the disks commit fewer entries than the clients write. The queues
-/// of a service with callbacks grow until every write times out before its turn. The set must answer again
+/// of a service without credit grow until every write times out before its turn. The set must answer again
 /// when the load has fallen. `Replicated` must answer throughout.
 #[test]
 fn an_overloaded_set_answers_when_the_load_falls() {
@@ -309,6 +310,7 @@ fn an_overloaded_set_answers_when_the_load_falls() {
         plan.node.limits.forwarded_bytes = 1;
         plan.node.found_with_pipelining = false;
         plan.service.forwards = 1000;
+        plan.service.watches_execution = if is_replicated { plan.service.watches_execution } else { 0 };
         Plan { sync: MOMENT, load: MOMENT / 5, safety: SECOND * 10, loses_minority: true, ..plan }
     };
     let plans = |is_replicated| sets(3, &[]).map(move |plan| overloaded(plan, is_replicated));
@@ -409,11 +411,7 @@ fn a_member_with_an_empty_log_gets_a_first_checkpoint() {
 /// The forged vote has to go to another member then [V7-47].
 #[test]
 fn the_first_secondary_of_a_new_set_becomes_its_primary() {
-    let mut leaders = Vec::new();
-    let mut note = |line: &str| {
-        leaders.extend(line.strip_suffix(" is primary: true").and_then(|start| start.chars().last()));
-    };
-    let mut plan = pinned(7_200_887, Profile::Swarm);
+    let mut plan = Plan { seed: 20, ..pinned(7_200_887, Profile::Swarm) };
     let limits = &mut plan.node.limits;
     *limits = Limits::DEFAULT;
     limits.non_members = 8;
@@ -423,10 +421,11 @@ fn the_first_secondary_of_a_new_set_becomes_its_primary() {
     limits.read_rounds = 1;
     limits.held_messages = 2;
     limits.history_hashes = 1;
-    let outcome = crate::simulate_plan(&plan, Some(&mut note));
-    assert_eq!(outcome.violation, None);
-    assert!(outcome.counts.new_sets > 0);
-    assert!(leaders.starts_with(&['1', '1', '1', '0']), "{leaders:?}");
+    crate::reach_outcome(&plan, |outcome, log| {
+        let leaders: String =
+            log.iter().filter_map(|line| line.strip_suffix(" is primary: true")?.chars().last()).collect();
+        outcome.counts.new_sets > 0 && leaders.starts_with("1110")
+    });
 }
 
 /// The operator gives both members the state that a command has changed by chance, and corrects the build.

@@ -279,7 +279,7 @@ impl MetricWriter<'_, '_> {
                 ("set".to_owned(), u64::from(service.set_version)),
             ]
         })?;
-        let help = "1 while the setting max_set_version keeps the set below the version of this member";
+        let help = "1 while the set stays below the version of this member, until the upgrade is finished";
         self.loop_gauge("set_version_held", help, |sample| Some(sample.service?.is_version_held))?;
         let help = "1 while the version is held, and this member lacks the files for the earlier build";
         self.loop_gauge("cannot_go_back", help, |sample| Some(sample.service?.cannot_go_back))?;

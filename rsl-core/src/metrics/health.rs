@@ -1,4 +1,6 @@
 //! Health checks for the replicas of a runtime, with a line of text for each problem.
+//!
+//! Anybody may read these lines, so they never hold a text of the service, such as the message of an error.
 
 use crate::replica::StopReason;
 use crate::replica::shared::{Life, Reading, STUCK_AFTER};
@@ -59,6 +61,23 @@ enum State {
     NeedsRestart(String),
 }
 
+/// Says why and where a replica has ended.
+fn without_text(reason: &StopReason, reading: &Reading) -> String {
+    let what = match reason {
+        StopReason::CheckpointCopied
+        | StopReason::Relinquished
+        | StopReason::LogFailed(_)
+        | StopReason::NetworkFailed(_) => return format!("{reason:?}"),
+        StopReason::ApplicationFailed(_) => "its application has failed",
+        StopReason::Panicked(_) => "its application or the library has panicked",
+        _ => "its restart inside the process has failed",
+    };
+    match reading.failed_in {
+        Some(command) => format!("{what} in {command}, and its log says why"),
+        None => format!("{what} at decree {}, and its log says why", reading.executed),
+    }
+}
+
 fn state(reading: &Reading) -> State {
     match &reading.life {
         Life::Starting if let Some(address) = reading.awaited_port => {
@@ -72,7 +91,8 @@ fn state(reading: &Reading) -> State {
         }
         Life::Ended { reason, .. } => {
             return State::NeedsRestart(format!(
-                "it has ended and must be started again ({reason:?}; see docs/RECOVERY.md#a-member-is-down)"
+                "it has ended and must be started again ({}; see docs/RECOVERY.md#a-member-is-down)",
+                without_text(reason, reading)
             ));
         }
         Life::Running => {}

@@ -79,7 +79,7 @@ pub use crate::net::tls::{CertificateSource, Thumbprint, ThumbprintError, Tls, T
 pub use crate::runtime::{
     LogThread, LogWork, NativeThreads, Priority, ThreadSpawner, ThreadsWithStack, end_idle_threads,
 };
-pub use crate::settings::{ByteSize, Config, ConfigBuilder, ConfigError, Setup};
+pub use crate::settings::{ByteSize, Config, ConfigBuilder, ConfigError, FinishUpgrades, Setup};
 pub use crate::storage::{
     DirectoryError, Disk, LockError, RestoreError, RestoreReason, SaveAnswer, SaveReplayError, StoredPosition,
 };
@@ -95,8 +95,10 @@ pub use files::{
 };
 #[doc(hidden)]
 pub use files::{
-    Copying, NewDirectories, PrivateDisk, check_backup_path, find_restore_point, make_private, receive_state,
-    restore_to_point, write_state_backup, write_unchecked_backup,
+    Copying, NewDirectories, PrivateDisk, check_backup_path, find_restore_point, make_archive_private,
+    make_private, receive_state, restore_to_point, write_state_backup, write_unchecked_backup,
 };
 pub use shared::{Cookie, Grouping, PeerHealth, Refused, Span, Stats};
 pub use start::{OtherMember, ReplayError, StartError};
+#[doc(hidden)]
+pub use {crate::net::write_spare_secret, rsl_core_system::owners::own_user};

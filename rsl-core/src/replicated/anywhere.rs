@@ -1,7 +1,7 @@
 //! Writes that can be submitted at any member, and not only at the leader.
 
 use std::future::{pending, poll_fn};
-use std::pin::Pin;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -9,10 +9,11 @@ use bytes::Bytes;
 use super::budget::Reservation;
 use super::calls::{AnswerFuture, with_deadline};
 use super::handle::answer_of;
-use super::machine::{Outcome, timed_cookie};
+use super::machine::{Outcome, cookie_of};
 use super::{Replicable, Replicated, RequestId, WriteError};
+use crate::node::Early;
 use crate::node::replicated::{Failure, Kind, Next, Retries};
-use crate::replica::{Cookie, Refused, timer};
+use crate::replica::{Refused, timer};
 
 /// The extra time that a write waits after its timeout. In this time, the replica can still report that no
 /// leader has accepted the write.
@@ -27,16 +28,11 @@ struct Forwarded<'a, Answer> {
     /// Holds the command's bytes of `queue_limit` until the call returns.
     _reservation: Option<Reservation<'a>>,
     request: Bytes,
+    /// Set until the node has given the request its time.
+    early: Option<Arc<Early>>,
     begun: Instant,
     until: Instant,
     retries: Retries,
-}
-
-/// How a write has begun. The rare cases are boxed, because they would enlarge the future of every call.
-enum Start<'a, Answer, Rest> {
-    Forwarded(Forwarded<'a, Answer>),
-    Failed(Box<WriteError>),
-    MustWait(Pin<Box<Rest>>),
 }
 
 impl<A: Replicable> Replicated<A> {
@@ -45,9 +41,6 @@ impl<A: Replicable> Replicated<A> {
     /// command is applied at most once. The answer is returned after this member has applied the command, so
     /// even [`read_local`](Self::read_local) then sees its effect. The call always returns within `timeout`
     /// plus a quarter of a second.
-    ///
-    /// Writes that begin before [`ready`](Self::ready) wait in one line, which moves only as they are polled.
-    /// So await that call first if you poll a window of writes once each, and later only the oldest.
     ///
     /// # Errors
     /// After [`WriteError::NotTaken`] or [`WriteError::Busy`], the command is never applied.
@@ -85,32 +78,18 @@ impl<A: Replicable> Replicated<A> {
     ) -> impl Future<Output = Result<A::Answer, WriteError>> {
         let begun = Instant::now();
         let until = timer::deadline_after(begun, timeout);
-        let begin = move |request, reservation| {
-            let retries =
-                self.inner.machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
-            let attempt = self.attempt(&request, until);
-            Ok(Forwarded { attempt, _reservation: reservation, request, begun, until, retries })
-        };
-
         let mut reservation = None;
-        let mut start = match self.encode_at_once(kind, command, &mut reservation).transpose() {
-            Some(request) => match request.and_then(|request| begin(request, reservation)) {
-                Ok(write) => Start::Forwarded(write),
-                Err(error) => Start::Failed(Box::new(error)),
-            },
-            None => Start::MustWait(Box::pin(async move {
-                let (request, place) =
-                    self.wait_and_encode(kind, command, Some(until), &mut reservation, None).await?;
-                let mut write = begin(request, reservation)?;
-                drop(place);
-                self.await_forwarded(&mut write).await
-            })),
-        };
+        let write = self.encode_request(kind, command, &mut reservation).map(|(request, early)| {
+            let attempt = self.attempt(&request, early.as_ref(), until);
+            let retries = Retries::new(kind, timeout);
+            Forwarded { attempt, _reservation: reservation, request, early, begun, until, retries }
+        });
+        // The error is large and rare, and would enlarge the future of every call.
+        let mut write = write.map_err(Box::new);
         async move {
-            match start {
-                Start::Forwarded(ref mut write) => self.await_forwarded(write).await,
-                Start::Failed(error) => Err(*error),
-                Start::MustWait(ref mut rest) => rest.await,
+            match write {
+                Ok(ref mut write) => self.await_forwarded(write).await,
+                Err(error) => Err(*error),
             }
         }
     }
@@ -144,8 +123,20 @@ impl<A: Replicable> Replicated<A> {
                 Err(refused) => (Failure::Refused, self.refusal(*refused)),
             };
 
-            match write.retries.failed(failure, write.begun.elapsed()) {
-                Next::Retry => write.attempt = self.attempt(&write.request, write.until),
+            if let Some(stamped) = write.early.as_ref().and_then(|early| early.stamped()) {
+                (write.request, write.early) = (stamped.clone(), None);
+            }
+            let next = write.retries.failed(failure, write.begun.elapsed());
+            if let Some(early) = write.early.as_ref().filter(|_| failure == Failure::NotTaken)
+                && let Some((error, may_rise)) = self.lack_of_version(early.needs_version)
+                && (next == Next::Fail || !may_rise)
+            {
+                return Err(error);
+            }
+            match next {
+                Next::Retry => {
+                    write.attempt = self.attempt(&write.request, write.early.as_ref(), write.until)
+                }
                 Next::Fail => return Err(error),
                 Next::FailAsUnknown => return Err(WriteError::Unknown(self.leader())),
             }
@@ -156,23 +147,22 @@ impl<A: Replicable> Replicated<A> {
     fn attempt(
         &self,
         request: &Bytes,
+        early: Option<&Arc<Early>>,
         until: Instant,
     ) -> Result<AnswerFuture<'_, Outcome<A::Answer>>, Refused> {
         let call = self.inner.machine.calls.begin_until(until + REFUSAL_TIMEOUT);
-        if let Err(refused) = self.submit_for_forwarding(request, timed_cookie(call.number()), until) {
+        let shared = self.inner.replica.shared();
+        // A replica that is restoring its state would hold the request until the restore ends, so the call
+        // could not report `NotTaken` at its timeout.
+        let submitted = if shared.is_running() && !self.inner.machine.is_closing() {
+            shared.submit_write(request.clone(), cookie_of(call.number()), Some(until), early.cloned())
+        } else {
+            Err(Refused::ShuttingDown)
+        };
+        if let Err(refused) = submitted {
             call.withdraw();
             return Err(refused);
         }
         Ok(call)
-    }
-
-    /// Submits only to a running replica. One that is restoring its state would hold the request until the
-    /// restore ends, so the call could not report `NotTaken` at its timeout.
-    fn submit_for_forwarding(&self, request: &Bytes, cookie: Cookie, until: Instant) -> Result<(), Refused> {
-        let shared = self.inner.replica.shared();
-        if !shared.is_running() || self.inner.machine.is_closing() {
-            return Err(Refused::ShuttingDown);
-        }
-        shared.forward_until(request.clone(), cookie, until)
     }
 }

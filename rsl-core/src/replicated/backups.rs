@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::handle::run_blocking;
-use super::machine::{Reply, cookie_of};
+use super::machine::Reply;
 use super::settings::member_set;
 use super::{Member, Position, Replicable, Replicated, Until, WriteError};
 use crate::node::replicated::Kind;
@@ -37,7 +37,7 @@ impl<A: Replicable> Replicated<A> {
     /// Like [`write`](Self::write), and [`WriteError::Unproven`] when the application fails to save its state
     /// or to load it again.
     pub async fn checkpoint(&self) -> Result<PathBuf, WriteError> {
-        let call = self.submit(Kind::Checkpoint.bare(None), cookie_of)?;
+        let call = self.submit(Kind::Checkpoint.bare(None))?;
         let Reply::Checkpoint(decree, term) = call.await.map_err(|error| *error)? else {
             unreachable!("only commands have an answer")
         };

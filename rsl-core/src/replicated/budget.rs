@@ -22,6 +22,8 @@ const COST_OF_CALL: u64 = 1280;
 const COST_OF_COMMAND: u64 = 320;
 /// A command's bytes are in the call of a binding, in the request, and in the log entry.
 const COPIES_OF_COMMAND: u64 = 3;
+/// The answer of a key is in the call, in the table of keys, and in the proof of a checkpoint.
+const COPIES_OF_ANSWER: u64 = 3;
 
 /// A number of bytes that calls share. A sole call always fits.
 #[derive(Debug)]
@@ -91,6 +93,21 @@ pub struct Budget {
 pub(super) struct Reservation<'a> {
     budget: &'a Budget,
     size: Size,
+}
+
+impl Reservation<'_> {
+    /// Also reserves the memory for a stored answer of this length, if there is room.
+    pub(super) fn add_answer(&mut self, length: u64) -> bool {
+        let Some(memory) = &self.budget.memory else { return true };
+        // Without its earlier part, a sole call still counts as one.
+        memory.release(self.size.memory);
+        let wanted = std::mem::take(&mut self.size.memory) + COPIES_OF_ANSWER * length;
+        let fits = memory.take(wanted);
+        if fits {
+            self.size.memory = wanted;
+        }
+        fits
+    }
 }
 
 impl Drop for Reservation<'_> {
@@ -208,6 +225,18 @@ impl Budget {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// [V7-62]
+    #[test]
+    fn the_answers_of_open_writes_count_as_memory() {
+        let budget = Budget::new(1 << 20, 1000).within_memory(Some(100_000));
+        let call = |answer| budget.take_length(10).and_then(|mut it| it.add_answer(answer).then_some(it));
+        assert!(call(1 << 30).is_some(), "a sole call always fits");
+        let open: Vec<_> = std::iter::from_fn(|| call(10_000)).take(100).collect();
+        assert_eq!(open.len(), 3);
+        drop(open);
+        assert_eq!(budget.memory.as_ref().unwrap().reserved.load(Ordering::Relaxed), 0);
+    }
 
     #[test]
     fn calls_share_the_limit_and_a_lone_one_may_be_as_large_as_a_command() {

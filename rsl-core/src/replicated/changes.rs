@@ -96,12 +96,19 @@ impl<A: Replicable> Replicated<A> {
     }
 
     /// Transfers the leadership to the voting member `id`. Call this on the current leader or on member `id`.
-    /// Returns whether member `id` becomes the leader within ten seconds.
+    /// Returns whether member `id` becomes the leader within 15 seconds. A witness never does.
     pub async fn transfer_leadership_to(&self, id: MemberId) -> bool {
+        if self.members().iter().any(|member| member.id() == id && member.is_witness()) {
+            return false;
+        }
         let member = self.clone();
         let run_transfer = move || {
             let replica = &member.inner.replica;
             let begun = Instant::now();
+            // A member that leads by chance needs the order too, or it would yield to a higher priority.
+            if member.is_leader() && member.leader().is_some_and(|leader| leader.id == id) {
+                replica.hand_over_to(id);
+            }
             let mut transfer = LeaderTransfer::new(id);
             loop {
                 // A new leader shows itself to the service only after it has applied the earlier writes.

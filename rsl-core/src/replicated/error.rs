@@ -25,9 +25,9 @@ pub enum WriteError {
     /// executed.
     #[error("the command cannot be replicated: {0}")]
     Invalid(io::Error),
-    /// The command needs a [version](super::Application::required_version) that not all members have yet, or
-    /// that the setting `max_set_version` of a member forbids. Nothing was executed.
-    #[error("the command needs version {needs} of the service, and the set has version {version}{}", held(*.held_at))]
+    /// The command needs a [version](super::Application::required_version) that the set lacks, because not
+    /// all members have it yet, or the upgrade is not finished. Nothing was executed.
+    #[error("the command needs version {needs} of the service, and the set has version {version}{}", held(*.held_at, *.is_pending))]
     #[non_exhaustive]
     TooEarly {
         /// The version that the command needs.
@@ -36,6 +36,9 @@ pub enum WriteError {
         version: u32,
         /// The lowest setting `max_set_version` of any member, if that is below `needs`.
         held_at: Option<u32>,
+        /// This member has the version, and the set waits for
+        /// [`finish_upgrade`](super::Replicated::finish_upgrade).
+        is_pending: bool,
     },
     /// The replica has ended, or is being shut down. Nothing was executed.
     #[error("the replica has ended")]
@@ -76,7 +79,9 @@ pub enum WriteError {
     )]
     MaybeOtherCommand,
     /// The set has no room for another idempotency key until earlier keys expire. Nothing was executed.
-    #[error("the table of idempotency keys is full: raise key_memory, or shorten the retention")]
+    #[error(
+        "the table of idempotency keys is full: raise key_memory or the memory limit, or shorten the retention"
+    )]
     KeysFull,
     /// The retention period of the idempotency key had ended before the request could be applied. An earlier
     /// attempt may have been executed.
@@ -95,9 +100,13 @@ pub enum WriteError {
 }
 
 /// The end of the message of [`WriteError::TooEarly`].
-fn held(held_at: Option<u32>) -> String {
-    let Some(max) = held_at else { return String::new() };
-    format!(": a member has the setting max_set_version = {max} (see docs/SERVICES.md#upgrade-your-service)")
+fn held(held_at: Option<u32>, is_pending: bool) -> String {
+    let why = match held_at {
+        Some(max) => format!("a member has the setting max_set_version = {max}"),
+        None if is_pending => "the upgrade waits for `rsl finish-upgrade`".to_owned(),
+        None => return String::new(),
+    };
+    format!(": {why} (see docs/SERVICES.md#upgrade-your-service)")
 }
 
 /// What a caller should do after a failure.

@@ -12,15 +12,15 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use super::budget::Budget;
+use super::budget::{Budget, Reservation};
 use super::calls::AnswerFuture;
-use super::gate::Gate;
-use super::machine::{Machine, Outcome, Reply, cookie_of, cookie_with_slot};
+use super::machine::{Machine, Outcome, Reply, cookie_of};
 use super::reads::Reads;
 use super::request::too_large;
 use super::settings::members_of;
 use super::{Member, ReadError, ReplicaControl, Replicable, RequestId, WriteError};
-use crate::node::replicated::{Kind, Request, Shutdown, ShutdownStep, Submission};
+use crate::engine::Event;
+use crate::node::replicated::{Kind, OpenWrites, Shutdown, ShutdownStep};
 use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
 use crate::runtime::service_threads::service_thread;
 use crate::settings::WallClock;
@@ -64,7 +64,6 @@ pub(super) struct Inner<A: Replicable> {
     pub(super) machine: Arc<Machine<A>>,
     reads: Reads,
     pub(super) budget: Budget,
-    pub(super) gate: Arc<Gate>,
     /// A copy of the replica's clock, which spares each write the look-up of the current run.
     pub(super) wall_clock: WallClock,
     /// The last known member list. It is cached, because a replica that restarts in place has no list until
@@ -114,7 +113,8 @@ fn members_with_announced_addresses(replica: &Replica, set: &MemberSet) -> Vec<M
 /// The member that leads the set, as far as this member knows. A member that has heard of no primary for a
 /// while returns `None`.
 pub(super) fn leader_of(replica: &Replica) -> Option<Leader> {
-    let node = replica.leader()?;
+    // A witness leads only for a moment, and takes no calls [V7-73].
+    let node = replica.leader().filter(|node| !node.is_witness())?;
     let (_, set) = replica.configuration();
     let members = members_with_announced_addresses(replica, &set);
     let client_address =
@@ -145,25 +145,13 @@ pub(super) async fn run_blocking<T: Send + 'static>(
 impl<A: Replicable> Replicated<A> {
     /// Replicates a command and returns the answer of the application. The command is on stable storage of a
     /// majority by then. Only the leader accepts the command; see [`write_anywhere`](Self::write_anywhere).
-    /// Dropping the future does not cancel the command.
+    /// Dropping the future does not cancel the command. While the set is overloaded, the command waits at
+    /// this member until the set can apply it soon.
     ///
     /// # Errors
     /// [`WriteError::is_not_executed`] tells whether the command can be repeated without harm.
     pub async fn write(&self, command: &A::Command) -> Result<A::Answer, WriteError> {
-        let mut reservation = None;
-        // The block keeps the request and a large error out of the future.
-        let call = 'submitted: {
-            if let Some(request) = self.encode_at_once(Kind::Command, command, &mut reservation)? {
-                break 'submitted self.submit(request, cookie_of)?;
-            }
-            Box::pin(async {
-                let (request, _place) =
-                    self.wait_and_encode(Kind::Command, command, None, &mut reservation, None).await?;
-                self.submit(request, cookie_of)
-            })
-            .await?
-        };
-        answer_of(call.await)
+        self.write_at_leader(Kind::Command, command).await
     }
 
     /// Like [`write`](Self::write). If the client repeats the request, for instance because the outcome was
@@ -187,67 +175,48 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// Like [`write`](Self::write), and the errors in the table above.
     pub async fn write_once(&self, id: RequestId, command: &A::Command) -> Result<A::Answer, WriteError> {
-        let mut reservation = None;
-        let (mut request, mut place) =
-            self.encode_request(Kind::Numbered(id), command, &mut reservation, None).await?;
-        let machine = &self.inner.machine;
-        let command = Request::parse(&request).expect("it was just encoded").command;
-        let id_and_fingerprint = (id, machine.core.fingerprint(command));
-
-        // A new leader knows the earlier requests only once it has recovered, so the call may have to wait.
-        let call = loop {
-            let slot = match machine.numbered_slots.try_acquire() {
-                Ok(slot) => slot,
-                Err(_) => {
-                    // Other kinds of write need no slot, and must not wait for one.
-                    drop(place.take());
-                    machine.numbered_slots.acquire().await.map_err(|_| WriteError::Stopped)?
-                }
-            };
-
-            let term = machine.core.term();
-            // `submit` runs at most once, because the loop ends after it. So it can take the request.
-            let submit = || self.submit(std::mem::take(&mut request), cookie_with_slot);
-            let is_leader = self.inner.replica.is_primary_as_told();
-            match machine.core.submit_numbered(id_and_fingerprint, is_leader, submit) {
-                Submission::NotLeader => return Err(self.refusal(Refused::NotPrimary)),
-                Submission::Known(answer) => return Ok(answer.map_err(WriteError::unanswered)?.0),
-                Submission::Submitted(call) => {
-                    let call = call?;
-                    // The permit is returned when the request is executed or aborted.
-                    slot.forget();
-                    break call;
-                }
-                Submission::Recovering => drop(slot),
-            }
-            drop(place.take());
-
-            let may_try_again = |progress: &Progress| {
-                machine.core.is_recovered() || machine.core.term() != term || progress.has_ended
-            };
-            let has_ended =
-                self.progress().wait_for(may_try_again).await.is_ok_and(|progress| progress.has_ended);
-            if has_ended {
-                return Err(WriteError::Stopped);
-            }
-        };
-        drop(place);
-        answer_of(call.await)
+        self.write_at_leader(Kind::Checked(id), command).await
     }
 
-    /// Registers a call and submits its request to the replica. `cookie` turns the call's number into the
-    /// request cookie.
-    pub(super) fn submit(
+    /// The write begins before the first poll, and its error waits in a box. With thousands of open calls,
+    /// each byte of their futures costs processor cache.
+    #[inline]
+    fn write_at_leader(
         &self,
-        request: Bytes,
-        cookie: fn(usize) -> Cookie,
+        kind: Kind,
+        command: &A::Command,
+    ) -> impl Future<Output = Result<A::Answer, WriteError>> {
+        let mut reservation: Option<Reservation<'_>> = None;
+        let mut was_early = false;
+        let call = self.encode_request(kind, command, &mut reservation).and_then(|(request, early)| {
+            was_early = early.is_some();
+            self.begin_call(|cookie| self.inner.replica.shared().submit_write(request, cookie, None, early))
+        });
+        let mut call = call.map_err(Box::new);
+        async move {
+            let _reservation = &reservation;
+            let result = match call {
+                Ok(ref mut call) => answer_of(call.await),
+                Err(error) => Err(*error),
+            };
+            result.map_err(|error| self.explain_at_leader(error, was_early, A::version_for(command)))
+        }
+    }
+
+    /// Submits a request that needs no credit.
+    pub(super) fn submit(&self, request: Bytes) -> Result<AnswerFuture<'_, Outcome<A::Answer>>, WriteError> {
+        self.begin_call(|cookie| self.inner.replica.replicate(request, cookie, Grouping::Batched))
+    }
+
+    /// Registers a call, and lets `submit` pass its request to the replica.
+    #[inline]
+    fn begin_call(
+        &self,
+        submit: impl FnOnce(Cookie) -> Result<(), Refused>,
     ) -> Result<AnswerFuture<'_, Outcome<A::Answer>>, WriteError> {
         let call = self.inner.machine.calls.begin();
-        let submitted =
-            self.inner.machine.check_open().and_then(|()| {
-                self.inner.replica.replicate(request, cookie(call.number()), Grouping::Batched)
-            });
-        if let Err(refused) = submitted {
+        if let Err(refused) = self.inner.machine.check_open().and_then(|()| submit(cookie_of(call.number())))
+        {
             call.withdraw();
             return Err(self.refusal(refused));
         }
@@ -375,12 +344,13 @@ impl<A: Replicable> Replicated<A> {
     }
 
     fn has_other_voters(&self) -> bool {
-        self.members().iter().filter(|member| member.is_voting()).count() > 1
+        self.members().iter().filter(|member| member.is_voting() && !member.is_witness()).count() > 1
     }
 
-    /// Stops the replica within ten seconds. New writes at this member fail with [`WriteError::Stopped`], and
-    /// writes in flight get three seconds to complete. A leader then transfers its leadership, so that the
-    /// other members can write to its successor without waiting for an election delay.
+    /// Stops the replica. New writes at this member fail with [`WriteError::Stopped`], and writes in flight
+    /// get three seconds to complete. A leader then transfers its leadership, so that the other members can
+    /// write to its successor without waiting for an election delay. All this takes at most ten seconds. In
+    /// an overloaded set, the writes that wait at this member first get up to ten more.
     ///
     /// The member does not apply the rest of its backlog, and a running `save` or `load` gets an I/O error.
     /// The member does wait for a running `apply`, store transaction or digest to finish.
@@ -393,7 +363,9 @@ impl<A: Replicable> Replicated<A> {
             let begun = Instant::now();
             loop {
                 let leader = replica.leader().map(|leader| leader.id);
-                match shutdown.step(begun.elapsed(), leader, machine.calls.has_waiting_callers()) {
+                let writes = OpenWrites::of(&replica.shared().progress, machine.calls.has_waiting_callers());
+                match shutdown.step(begun.elapsed(), leader, writes) {
+                    ShutdownStep::GiveUpHeld => replica.shared().mailbox.event(Event::GiveUpHeld),
                     ShutdownStep::Wait => std::thread::sleep(SHUTDOWN_POLL_INTERVAL),
                     ShutdownStep::Relinquish => replica.relinquish_primary(),
                     ShutdownStep::Unload => break,

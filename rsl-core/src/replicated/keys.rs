@@ -6,7 +6,7 @@ use std::time::Duration;
 use sha2::{Digest as _, Sha256};
 
 use super::{Replicable, Replicated, WriteError};
-use crate::node::replicated::{Key, Kind};
+use crate::node::replicated::{Key, Kind, Time};
 
 const LONGEST_KEY: usize = 1024;
 /// The shortest time for which an idempotency key is retained. The members' clocks may differ by this much,
@@ -79,8 +79,10 @@ impl<A: Replicable> Replicated<A> {
 
     pub(super) fn key(&self, key: &[u8], retention: Duration) -> Result<Key, WriteError> {
         let (hash, retention) = encoded(key, retention)?;
-        let memory = self.inner.replica.shared().config.key_memory;
-        Ok(self.inner.machine.core.key(hash, retention, memory.as_bytes()))
+        let (core, shared) = (&self.inner.machine.core, self.inner.replica.shared());
+        let key = core.key(hash, retention, shared.config.key_memory.as_bytes());
+        let clocks = || (Time::reaching(self.inner.wall_clock.now()), shared.clock.now());
+        Ok(core.within_share(key, &shared.service, clocks))
     }
 }
 

@@ -4,7 +4,7 @@
 //! to the `Core`, which holds the state, and publishes the outcome as [`Progress`].
 //!
 //! A waiting write is a *call* with a number. That number travels with the request as its *cookie*, and leads
-//! the answer back to the caller. A *numbered* request is one of `write_once`.
+//! the answer back to the caller.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 
 use super::alarm::AlarmTimer;
 use super::calls::Calls;
@@ -22,18 +22,13 @@ use super::turnstile::Turnstile;
 use super::watchers::Watchers;
 use super::{Progress, Replicable, WriteError};
 use crate::node::replicated::{
-    ANSWERS_PER_RELEASE, Alarm, Callers, Core, CoreHost, Create, Done, Failure, NUMBERED_SLOTS, Objects, Term,
+    ANSWERS_PER_RELEASE, Alarm, Callers, Core, CoreHost, Create, Done, Failure, Objects, Term,
 };
 use crate::node::{self, Notification, Proof, ServiceState};
 use crate::replica::{Cookie, Refused, Replica, ReplicaHost, SaveAnswer, Snapshot, StoredPosition};
 use crate::storage::CheckpointReader;
 use crate::types::{Decree, Instant, SetId};
 use crate::wire::Vote;
-
-/// This bit is set in the cookie of a request that holds a permit of [`Machine::numbered_slots`].
-const HAS_SLOT: u64 = 1 << 63;
-/// This bit is set in the cookie of a write with a timeout.
-const IS_TIMED: u64 = 1 << 62;
 
 /// The result that the caller of a successful request gets.
 pub(super) enum Reply<T> {
@@ -62,9 +57,6 @@ pub(super) struct Machine<A: Replicable> {
     pub(super) alarm: Option<Arc<AlarmTimer>>,
     /// The instant from which the clock of `core` counts.
     created: std::time::Instant,
-    /// Limits how many numbered requests can be pending at the leader. Each holds one permit until it is
-    /// executed or aborted.
-    pub(super) numbered_slots: Semaphore,
     replica: OnceLock<Replica>,
     pub(super) calls: Arc<Calls<Outcome<A::Answer>>>,
     /// The channel to the task that completes the waiting calls after a decree is applied. Without that task,
@@ -100,7 +92,6 @@ impl<A: Replicable> Machine<A> {
             freshness: Arc::default(),
             is_closing: AtomicBool::new(false),
             created: std::time::Instant::now(),
-            numbered_slots: Semaphore::new(NUMBERED_SLOTS),
             replica: OnceLock::new(),
             answer_sender: None,
             calls: Arc::default(),
@@ -164,15 +155,6 @@ impl<A: Replicable> Machine<A> {
         if is_new_enough(&newest) { newest.map(|(_, path)| path) } else { None }
     }
 
-    /// Returns the number of the call that submitted a finished request. If the request holds a permit of
-    /// `numbered_slots`, releases that permit.
-    fn end_request(&self, cookie: Cookie) -> Option<usize> {
-        if cookie.0 & HAS_SLOT != 0 {
-            self.numbered_slots.add_permits(1);
-        }
-        call_of(cookie)
-    }
-
     fn end_term(&self) {
         self.core.end_term();
         // Wake the callers that wait for a checkpoint, so that they notice that this member is no longer the
@@ -205,8 +187,7 @@ impl<A: Replicable> Machine<A> {
             Failure::Unknown => WriteError::Unknown(self.replica.get().and_then(super::handle::leader_of)),
         };
         // There is no call if nobody waits for the request.
-        let call = self.end_request(cookie);
-        self.calls.end(call.map(|call| (call, Err(error.into()))));
+        self.calls.end(call_of(cookie).map(|call| (call, Err(error.into()))));
     }
 
     fn notify_status(&self, is_primary: bool) {
@@ -282,7 +263,7 @@ struct WaitingCalls<'a, A: Replicable> {
 impl<A: Replicable> Callers<Typed<A::Answer>> for WaitingCalls<'_, A> {
     #[inline]
     fn is_next_own(&self) -> bool {
-        self.cookie.0 & IS_TIMED != 0
+        !self.cookie.is_none()
     }
 
     #[inline]
@@ -304,7 +285,7 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for WaitingCalls<'_, A> {
             Done::Alarm => Err(WriteError::Stopped.into()),
         };
         let cookie = std::mem::replace(&mut self.cookie, (self.cookies)());
-        if let Some(call) = machine.end_request(cookie) {
+        if let Some(call) = call_of(cookie) {
             if self.held.is_empty() {
                 self.held.reserve_exact(self.request_count.min(ANSWERS_PER_RELEASE) as usize);
             }
@@ -359,19 +340,9 @@ pub(super) const fn cookie_of(call: usize) -> Cookie {
     Cookie(call as u64 + 1)
 }
 
-/// Like `cookie_of`, for a request that holds a permit of [`Machine::numbered_slots`].
-pub(super) const fn cookie_with_slot(call: usize) -> Cookie {
-    Cookie(cookie_of(call).0 | HAS_SLOT)
-}
-
-/// Like `cookie_of`, for a write with a timeout.
-pub(super) const fn timed_cookie(call: usize) -> Cookie {
-    Cookie(cookie_of(call).0 | IS_TIMED)
-}
-
-/// The inverse of these three functions. Returns `None` for cookie 0.
+/// The inverse of `cookie_of`. Returns `None` for cookie 0.
 fn call_of(cookie: Cookie) -> Option<usize> {
-    let call = (cookie.0 & !(HAS_SLOT | IS_TIMED)).checked_sub(1)?;
+    let call = cookie.0.checked_sub(1)?;
     usize::try_from(call).ok()
 }
 
@@ -511,7 +482,6 @@ impl<A: Replicable> ReplicaHost for Machine<A> {
 
     fn shut_down(&self) {
         self.calls.end_all(|| Err(WriteError::Unknown(None).into()));
-        self.numbered_slots.close();
         self.freshness.end();
         if let Some(alarm) = &self.alarm {
             alarm.end();

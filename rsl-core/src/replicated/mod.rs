@@ -34,7 +34,7 @@
 //!
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! let members = ["1", "2", "3"].map(|id| Member::new(id, &format!("127.0.0.1:420{id}0")).unwrap());
-//! let settings = Settings::new("data", "1", &members)?;
+//! let settings = Settings::new("data", "1", &members)?; // A new set waits for `rsl init data/1`.
 //! let numbers = Replicated::start(settings, Numbers::default).await?;
 //! numbers.ready().await?;
 //! let count = numbers.write(&"visits".to_owned()).await?; // On the leader.
@@ -53,6 +53,7 @@
 //! | let something expire | [`Timed`], [`DiskApplication::alarm`] |
 //! | follow the applied commands | [`Replicated::subscribe`] |
 //! | notice members whose states differ | [`StateDigest`] |
+//! | break the tie between two sites | [`Witness`] |
 //! | upgrade the service while it runs | [`Application::service_version`] |
 //!
 //! The calls need no particular async runtime. None of them blocks its thread for more than a millisecond,
@@ -67,6 +68,7 @@
 //! | `read`, `follow`, `ready`, `ended`, `leader_changed`, [`Stream::next`], [`Subscription::next`] | nothing has happened, and nothing is lost |
 //! | `checkpoint`, `backup` | the checkpoint may still be taken. The backup is written whole, or not at all |
 //! | `set_members`, `add_member` | the set continues the change if it has committed the request. A repeated call waits for the change |
+//! | `finish_upgrade` | the version can still rise for three seconds |
 //! | `promote_member`, `remove_member`, `cancel_member_change` | the change may still be made |
 //! | `transfer_leadership`, `transfer_leadership_to`, `shutdown` | it continues to its end |
 
@@ -86,7 +88,6 @@ mod control;
 mod dropped_values;
 mod error;
 mod freshness;
-mod gate;
 mod handle;
 #[doc(hidden)]
 pub mod json;
@@ -110,7 +111,9 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 mod turnstile;
+mod upgrade;
 mod watchers;
+mod witness;
 
 pub use crate::replica::{BackupError, InitError, Snapshot, init_directory};
 pub use application::{Application, StateDigest, Timed};
@@ -129,3 +132,4 @@ pub use settings::{Member, Settings, SettingsError, StartFailure};
 pub use state::Replicable;
 pub use stream::{Applied, Stream, StreamError};
 pub use subscription::{Subscription, Update};
+pub use witness::Witness;

@@ -15,16 +15,8 @@ use crate::types::MemberId;
 
 /// The names that are no rows of the table of settings, and have no environment variable. A test set chooses
 /// their values itself.
-const PER_MEMBER: [&str; 8] = [
-    "directory",
-    "store",
-    "id",
-    "members",
-    "address",
-    "client_address",
-    "ignore_environment",
-    BINDING_STOPS_HOST,
-];
+const PER_MEMBER: [&str; 7] =
+    ["directory", "store", "id", "members", "address", "client_address", BINDING_STOPS_HOST];
 
 /// The .NET binding passes a setting with this name if it implements `stop_host` itself. It cannot simply
 /// turn `stop_host` off, because an environment variable could override that.
@@ -85,8 +77,7 @@ pub(super) fn settings(pairs: &Pairs) -> Result<Settings, String> {
     let mut settings = with_rows(founding_or_joining(pairs)?, pairs);
     settings.store = path(pairs, "store")?;
     settings.binding_stops_host = get(pairs, BINDING_STOPS_HOST, switch)?.unwrap_or_default();
-    let ignores_environment = get(pairs, "ignore_environment", switch)?.unwrap_or_default();
-    Ok(if ignores_environment { settings.ignore_environment() } else { settings })
+    Ok(settings)
 }
 
 fn founding_or_joining(pairs: &Pairs) -> Result<Settings, String> {
@@ -113,7 +104,7 @@ fn founding_or_joining(pairs: &Pairs) -> Result<Settings, String> {
 }
 
 /// Creates the directory of the application's store if it does not exist, and returns its path and its lock.
-/// Other users lose their rights to an existing store, unless a setting names it [STOR-84] [STOR-85].
+/// Other users lose their rights to an existing store [STOR-84] [STOR-85].
 ///
 /// # Errors
 /// When the parent directory of the store or of the data directory is missing, for example because a volume
@@ -132,9 +123,7 @@ pub fn make_store(settings: &Settings) -> Result<(PathBuf, StoreLock), String> {
     // The default store has the member's id in its name, so other members do not come to it by a slip.
     let is_named = settings.store.is_some();
     let lock = StoreLock::take(&store, is_named).map_err(|error| format!("{}: {error}", store.display()))?;
-    if !is_named {
-        settings.setup.close_to_others(&store);
-    }
+    settings.setup.close_to_others(&store);
     Ok((store, lock))
 }
 
@@ -205,7 +194,7 @@ mod tests {
     /// [STOR-84]
     #[cfg(unix)]
     #[test]
-    fn a_store_is_closed_to_others_unless_it_exists_and_a_setting_names_it() {
+    fn a_store_is_closed_to_others() {
         use std::os::unix::fs::PermissionsExt as _;
 
         let place = tempfile::tempdir().unwrap();
@@ -220,8 +209,7 @@ mod tests {
         for path in &paths {
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
         }
-        assert_eq!(rights_of_others(&both), [5, 5]);
-        assert_eq!(rights_of_others(&both[..1]), [5, 0]);
+        assert_eq!(rights_of_others(&both), [5, 0]);
     }
 
     #[test]

@@ -20,9 +20,6 @@ pub type StoreResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 /// applied the log. After a restart, the member reads the notes and applies only the later commands. The log
 /// is deleted up to the point that is durable in the store. The whole state is copied only for a member that
 /// needs a copy, and for a backup.
-///
-/// **Lock the store when you open it,** for example with [`File::try_lock`](std::fs::File::try_lock), unless
-/// your database admits only one process. Members that share a store apply each command more than once.
 pub trait DiskApplication: Send + Sync + 'static {
     /// The type of the commands that change the state.
     type Command: Codec;

@@ -55,6 +55,9 @@ pub enum StartFailure {
     /// A thread could not be spawned, or the code that creates the application has panicked.
     #[error("the thread of the start has failed: {0}")]
     Thread(std::io::Error),
+    /// The directory of the store cannot be created or is in use, or the application cannot open its store.
+    #[error("the store cannot be opened: {0}")]
+    Store(Box<dyn std::error::Error + Send + Sync>),
     /// The state implements [`Timed`](super::Timed), but [`Application::timed`](super::Application::timed)
     /// returns `None`. The text says what to add.
     #[error("{0}")]
@@ -116,6 +119,19 @@ impl Member {
         Member { node: self.node.voting(false), ..self }
     }
 
+    /// Makes the member a [`Witness`](super::Witness), which votes without running the service. In an
+    /// address, `HOST:PORT/#witness` says the same.
+    #[must_use]
+    pub fn witness(self) -> Member {
+        Member { node: self.node.as_witness(), ..self }
+    }
+
+    /// Whether the member is a witness.
+    #[must_use]
+    pub fn is_witness(&self) -> bool {
+        self.node.is_witness()
+    }
+
     /// Whether the member is a voting member.
     #[must_use]
     pub fn is_voting(&self) -> bool {
@@ -175,7 +191,7 @@ pub(super) fn members_of(set: &MemberSet) -> Vec<Member> {
 #[derive(Clone)]
 pub struct Settings {
     pub(super) setup: Setup,
-    /// Where an application in C, C++ or C# keeps its state, if that is not in the data directory.
+    /// The directory of a state on disk, if it is not the default one.
     pub(super) store: Option<PathBuf>,
     /// Whether the .NET binding implements `stop_host` itself, so that the library must not end the process.
     pub(super) binding_stops_host: bool,
@@ -245,6 +261,13 @@ impl Settings {
         self.setup(|setup| setup.wait_for_all_founders(true))
     }
 
+    /// Names the directory of a [state on disk](super::Replicated::start_on_disk). Each member needs its own.
+    /// Default: `ID.store` in the data directory.
+    #[must_use]
+    pub fn store(self, directory: impl Into<PathBuf>) -> Settings {
+        Settings { store: Some(directory.into()), ..self }
+    }
+
     /// Ignores the environment variables that name settings. This is for a process with members of several
     /// sets, which one variable would change all at once.
     #[must_use]
@@ -277,10 +300,10 @@ impl Settings {
 
     /// Sets the memory limit for the set's [idempotency keys](super::Replicated::write_idempotent). The limit
     /// applies to the writes that this member submits. It allows one key per 256 bytes, and reserves half of
-    /// the memory for stored answers. Default 512 MiB.
+    /// the memory for stored answers. Default 512 MiB, or less in a small container.
     #[must_use]
     pub const fn key_memory(mut self, bytes: u64) -> Settings {
-        self.setup.config.key_memory = ByteSize::bytes(bytes);
+        self.setup.config.choose_key_memory(ByteSize::bytes(bytes));
         self
     }
 
@@ -296,7 +319,7 @@ impl Settings {
     /// [`stream`](super::Replicated::stream). Default 8 MiB.
     #[must_use]
     pub const fn stream_memory(mut self, bytes: usize) -> Settings {
-        self.setup.config.stream_memory = ByteSize::bytes(bytes as u64);
+        self.setup.config.choose_stream_memory(ByteSize::bytes(bytes as u64));
         self
     }
 
@@ -311,6 +334,7 @@ impl Settings {
         if self.binding_stops_host {
             setup.config.stop_host = false;
         }
+        setup.config.fit_into_memory();
         Ok(setup)
     }
 }

@@ -139,12 +139,6 @@ impl Setup {
         !is_loopback(real_ip(stand_in(self.local_ip())))
     }
 
-    /// Whether the address that the replica listens on, or any listed address, is beyond loopback.
-    pub(crate) fn is_beyond_loopback(&self) -> bool {
-        let listed = self.members.iter().flat_map(|members| &members.nodes);
-        self.binds_beyond_loopback() || listed.chain([&self.node]).any(is_beyond_loopback)
-    }
-
     /// Whether nothing but loopback protects a new service, whose ports are then only for its own user
     /// [DEC-31].
     pub(crate) fn refuses_other_users(&self) -> bool {
@@ -250,7 +244,7 @@ mod tests {
         ] {
             assert!(!is_beyond_loopback(&node(near)), "{near}");
             let setup = ported(near).legacy_main_thread(true).with_new_service_defaults();
-            assert!(!setup.is_beyond_loopback(), "{near}");
+            assert!(!setup.binds_beyond_loopback(), "{near}");
         }
         for far in ["10.0.0.1:1/localhost", "localhost.example:1", "127.1:1", "[fd00::1]:1", "0.0.0.0:1"] {
             assert!(is_beyond_loopback(&node(far)) && ported(far).binds_beyond_loopback(), "{far}");
@@ -258,17 +252,17 @@ mod tests {
     }
 
     #[test]
-    fn one_bound_or_listed_address_puts_a_set_beyond_loopback() {
+    fn only_the_bound_address_counts_as_beyond_loopback() {
         let near = || ported("localhost:1");
         let nodes = vec![node("localhost:1"), node("10.0.0.1:1")];
         let with_far_peer = near().members(MemberSet { nodes, ..MemberSet::default() });
         let behind_proxy = ported("10.0.0.1:1").set("listen", "127.0.0.1").unwrap();
         for setup in [with_far_peer, behind_proxy] {
-            assert!(setup.is_beyond_loopback() && !setup.binds_beyond_loopback());
+            assert!(!setup.binds_beyond_loopback());
         }
         let as_legacy = near().legacy_main_thread(true).with_fast_defaults();
         for setup in [near().listen_on_all(true), near().set("listen", "::").unwrap(), as_legacy] {
-            assert!(setup.is_beyond_loopback() && setup.binds_beyond_loopback());
+            assert!(setup.binds_beyond_loopback());
         }
     }
 }

@@ -8,6 +8,14 @@ use crate::engine::Parameters;
 use crate::types::{Node, ProtocolVersion};
 use crate::wire::{PACKET_HEADER_SIZE, packet_limit};
 
+/// The way out for a service that has long used such a variable for its own purposes.
+const OWN_VARIABLE: &str = ". If that variable is not meant for this library, turn on the setting ignore_environment, \
+                            in code or with RSL_IGNORE_ENVIRONMENT=on";
+
+fn hint_for(name: &str) -> &'static str {
+    if name.starts_with("RSL_") && name != "RSL_IGNORE_ENVIRONMENT" { OWN_VARIABLE } else { "" }
+}
+
 /// Why a configuration is invalid. The message names the setting as the caller has spelled it [API-24].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -30,16 +38,8 @@ pub enum ConfigError {
     /// No setting has this name.
     #[error("there is no setting {0:?}; `rsl settings` lists them")]
     Unknown(String),
-    /// The setting `digest_since_version` was given, under this spelling. Ignoring it would hold a build to
-    /// digests from which its operator meant to exempt it.
-    #[error(
-        "{0} has been removed, because it let a replay drop the values of commands. Delete it, and declare the \
-         version in the build: digest_changed_in_service_version in Rust, C and C++, or IChangedDigestState in \
-         C#. See docs/SERVICES.md#a-build-that-changes-the-digest"
-    )]
-    DigestSinceVersion(String),
     /// The text given for a setting cannot be parsed.
-    #[error("{name} is {value:?}, expected is {expected}")]
+    #[error("{name} is {value:?}, expected is {expected}{}", hint_for(name))]
     Malformed {
         /// The setting.
         name: String,
@@ -49,7 +49,7 @@ pub enum ConfigError {
         expected: &'static str,
     },
     /// The text given for a setting is well-formed, but its value is out of range.
-    #[error("{name} is {value}, allowed is {allowed}")]
+    #[error("{name} is {value}, allowed is {allowed}{}", hint_for(name))]
     NotAllowed {
         /// The setting.
         name: String,
@@ -60,13 +60,15 @@ pub enum ConfigError {
     },
     /// The path or name given for this setting begins with a quote. The message omits it, because it could
     /// be a secret in the wrong place.
-    #[error("{0} is in quotes, which would count as part of its value: remove them")]
+    #[error("{0} is in quotes, which would count as part of its value: remove them{hint}", hint = hint_for(.0))]
     Quoted(String),
     /// The replica would run without TLS, although this unknown variable seems to ask for TLS or a secret.
-    #[error("{0}. The replica does not start, because it would run without TLS or a secret")]
+    #[error("{0}. The replica does not start, because it would run without TLS or a secret{OWN_VARIABLE}")]
     UnknownTlsVariable(String),
     /// The version of the set could rise, although this unknown variable seems to hold it back.
-    #[error("{0}. The replica does not start, because a rise of the set's version cannot be undone")]
+    #[error(
+        "{0}. The replica does not start, because a rise of the set's version cannot be undone{OWN_VARIABLE}"
+    )]
     UnknownHoldVariable(String),
     /// A new service would listen on this address beyond loopback, with nothing to keep strangers out.
     #[error(
@@ -74,9 +76,17 @@ pub enum ConfigError {
          (RSL_SECRET_FILE), the path of a secret that all members share, as from `openssl rand -base64 32`; \
          tls_thumbprints or tls_subjects, for TLS with certificates; or trust_network = on \
          (RSL_TRUST_NETWORK=on, unless the program ignores the environment), if only trusted machines reach \
-         the address. A set on one machine needs none of them at 127.0.0.1 or localhost"
+         the address. On Linux, a set on one machine needs none of them at 127.0.0.1 or localhost"
     )]
     OpenToStrangers(SocketAddr),
+    /// A new service on loopback could not keep the other users of its machine out, for this reason.
+    #[error(
+        "every user of this machine could read and change the data of this member, because {0}. Set one of two: \
+         secret_file (RSL_SECRET_FILE), the path of a secret that all members share, as from `openssl rand -base64 \
+         32`; or trust_network = on (RSL_TRUST_NETWORK=on, unless the program ignores the environment), if you \
+         trust all users of this machine"
+    )]
+    OpenToOtherUsers(String),
     /// The TLS settings are inconsistent, or no certificate matches them.
     #[error("the settings for TLS cannot be used: {0}")]
     Tls(String),

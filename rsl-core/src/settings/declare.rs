@@ -64,8 +64,12 @@ macro_rules! settings {
             pub(super) new_defaults: NewDefaults,
             /// How much memory the open writes of a `Replicated` may really use. The start derives it.
             pub(crate) memory_for_writes: Option<u64>,
+            /// How much memory the idempotency keys may take, if that is less than the default allows.
+            pub(crate) key_share: Option<u64>,
             /// Whether the rules for a new service apply. The fast defaults alone do not make a service new.
             pub(crate) is_new_service: bool,
+            /// Whether the process runs as a witness. Only the start of one sets it.
+            pub(crate) is_witness: bool,
         }
 
         /// The index of each setting in [`ALL`].
@@ -84,7 +88,9 @@ macro_rules! settings {
                     working_dir,
                     new_defaults,
                     memory_for_writes: None,
+                    key_share: None,
                     is_new_service: false,
+                    is_witness: false,
                 }
             }
 

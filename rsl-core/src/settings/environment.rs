@@ -10,8 +10,6 @@ use super::{ALL, Config, ConfigError, Setting, Setup};
 
 /// The environment variables that the library or the `rsl` tool reads, but that are not settings.
 const NON_SETTINGS: [&str; 3] = ["RSL_LOG", "RSL_TLS_CERTS", "RSL_TLS_PASSWORD"];
-/// The variable of a removed setting. It makes the start fail.
-const DIGEST_SINCE_VERSION: &str = "RSL_DIGEST_SINCE_VERSION";
 /// The environment variables that this project's own builds and tests use. Names that begin with `RSL_TEST_`
 /// or end in `_DIR` also count as such variables, and are not listed.
 const BUILD_VARIABLES: [&str; 4] = ["RSL_IS_BUILT", "RSL_LEGACY_SOURCE", "RSL_PANIC_THREAD", "RSL_SONAME"];
@@ -70,7 +68,7 @@ impl Unknown {
         let name = if cfg!(windows) { &*capitals } else { &*written };
         let is_setting = ALL.iter().any(|setting| setting.variable() == name);
         let is_listed = NON_SETTINGS.contains(&name) || BUILD_VARIABLES.contains(&name);
-        if is_setting || is_listed || name == DIGEST_SINCE_VERSION {
+        if is_setting || is_listed {
             return None;
         }
 
@@ -141,6 +139,13 @@ impl Setup {
             return self;
         }
         self.environment.reading = Reading::NotDue;
+        if !self.config.ignore_environment {
+            let switch = ALL[Row::ignore_environment as usize].variable();
+            self = self.variables(|name| std::env::var_os(name).filter(|_| name == switch));
+        }
+        if self.config.ignore_environment {
+            return self;
+        }
         self.note_unknown(std::env::vars_os()).variables(|name| std::env::var_os(name))
     }
 
@@ -176,9 +181,6 @@ impl Setup {
     }
 
     fn apply_variables(&mut self, read: impl Fn(&str) -> Option<OsString>) -> Result<(), ConfigError> {
-        if read(DIGEST_SINCE_VERSION).is_some() {
-            return Err(ConfigError::DigestSinceVersion(DIGEST_SINCE_VERSION.to_owned()));
-        }
         let before = self.config.clone();
         let defaults = Config::defaults(PathBuf::new());
         for (row, setting) in ALL.iter().enumerate() {

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::value::Value;
-use crate::types::{MemberId, NON_VOTING, Node};
+use crate::types::{MemberId, NON_VOTING, Node, WITNESS};
 
 /// Where a replica is: `HOST:PORT[:LEARNPORT][/NAME]`. The host is an IPv4 address, an IPv6 address in
 /// brackets, or a name. `/NAME` gives the host name for an IPv4 address.
@@ -19,8 +19,8 @@ pub struct Address {
     pub port: u16,
     /// The learn port, if the address specifies one.
     pub learn_port: Option<u16>,
-    /// The host name, which may end in [`NON_VOTING`]. An IPv6 address is also stored here, because the file
-    /// and wire formats have no field for it.
+    /// The host name, which may end in [`WITNESS`] and [`NON_VOTING`]. An IPv6 address is also stored here,
+    /// because the file and wire formats have no field for it.
     pub host_name: Option<String>,
 }
 
@@ -45,23 +45,31 @@ impl FromStr for Address {
         let port = number(port).map_err(|_| "the port is no number up to 65535")?;
         let learn_port = learn_port.map(number).transpose().map_err(|_| "bad learn port")?;
 
+        // A misspelt mark would give the member another role in silence.
+        if name.is_some_and(|name| without_marks(name).contains('#')) {
+            return Err("the only marks after the slash are #witness and #non-voting, in this order");
+        }
         if let Ok(ip) = host.parse::<Ipv4Addr>() {
             return Ok(Address { ip, port, learn_port, host_name: name.map(str::to_owned) });
         }
 
-        // The host is a name or an IPv6 address. Only the mark of a non-voting member may follow its slash.
+        // The host is a name or an IPv6 address. Only marks may follow its slash.
         if host.is_empty() {
             return Err("no IPv4 address or host name");
         }
         if host.contains(|letter| is_separator(letter) || "@[]".contains(letter)) {
             return Err("the host name has a space, a comma, a semicolon, a bracket or an `@`");
         }
-        if name.is_some_and(|name| name != NON_VOTING) {
+        if name.is_some_and(|name| name.is_empty() || !without_marks(name).is_empty()) {
             return Err("only an IPv4 address takes a host name after it");
         }
         let host_name = host + name.unwrap_or_default();
         Ok(Address { ip: Ipv4Addr::UNSPECIFIED, port, learn_port, host_name: Some(host_name) })
     }
+}
+
+fn without_marks(name: &str) -> &str {
+    name.trim_end_matches(NON_VOTING).trim_end_matches(WITNESS)
 }
 
 /// Splits `HOST:PORTS` or `[IPV6]:PORTS`.
@@ -96,7 +104,7 @@ impl Address {
     /// The host to look up or connect to: the IP address if there is one, and otherwise the host name.
     #[must_use]
     pub fn host(&self) -> String {
-        match self.host_name.as_deref().map(|name| name.trim_end_matches(NON_VOTING)) {
+        match self.host_name.as_deref().map(without_marks) {
             Some(name) if self.ip.is_unspecified() && !name.is_empty() => name.to_owned(),
             _ => self.ip.to_string(),
         }
@@ -268,6 +276,8 @@ mod tests {
             ("192.168.001.100:4000", "0.0.0.0", None, Some("192.168.001.100")),
             ("LocalHost:4000", "0.0.0.0", None, Some("LocalHost")),
             ("db_1.set:4000:5000/#non-voting", "0.0.0.0", Some(5000), Some("db_1.set#non-voting")),
+            ("tie:4000/#witness", "0.0.0.0", None, Some("tie#witness")),
+            ("10.0.0.3:4000/#witness", "10.0.0.3", None, Some("#witness")),
             ("[FD00:0::4]:4000:5000", "0.0.0.0", Some(5000), Some("fd00::4")),
         ] {
             let expected = Address {
@@ -291,6 +301,8 @@ mod tests {
             "a;b:1",
             "1.2.3.4:1/a 2@b",
             "a:1/b",
+            "10.0.0.3:1/#Witness",
+            "10.0.0.3:1/#non-voting#witness",
             "[::1]:1:2:3",
         ] {
             assert!(wrong.parse::<Address>().is_err(), "{wrong}");

@@ -10,6 +10,7 @@ mod declare;
 mod environment;
 #[doc(hidden)]
 pub mod forms;
+mod memory;
 mod new_service;
 mod resolve;
 mod setup;
@@ -30,7 +31,7 @@ pub use setup::Setup;
 pub use table::{ALL, Config};
 #[doc(hidden)]
 pub use tls::configure_tls;
-pub use value::ByteSize;
+pub use value::{ByteSize, FinishUpgrades};
 use value::{OFF, Range, ValueError, is_among, is_blank};
 pub(crate) use wall_clock::WallClock;
 
@@ -147,9 +148,6 @@ fn unit_in_name(name: &str) -> Option<&'static str> {
 impl Config {
     /// Sets the setting `name`. `spelled` is the name as the user wrote it, and appears in error messages.
     pub(crate) fn set(&mut self, name: &str, spelled: &str, value: &OsStr) -> Result<(), ConfigError> {
-        if normalized(name) == normalized("digest_since_version") {
-            return Err(ConfigError::DigestSinceVersion(spelled.to_owned()));
-        }
         let row = Setting::row(name).ok_or_else(|| ConfigError::Unknown(spelled.to_owned()))?;
         let setting = &ALL[row];
         let unit = unit_in_name(name);

@@ -1,8 +1,10 @@
 //! Turns the arguments of a start into the settings with which the replica runs, or refuses them.
 
-use super::table::Row;
-use super::{ByteSize, Config, ConfigError, Setup};
-use crate::limits;
+use std::net::Ipv4Addr;
+
+use rsl_core_system::owners;
+
+use super::{Config, ConfigError, FinishUpgrades, Setup};
 use crate::net::address::real;
 
 impl Setup {
@@ -13,11 +15,8 @@ impl Setup {
         let mut setup = setup.with_named_tls()?;
         setup.refuse_plain_text()?;
         setup.refuse_misspelt_hold()?;
-
-        let container = if setup.config.is_new_service { limits::container_memory() } else { None };
-        if let Some(memory) = limits::memory().into_iter().chain(container).min() {
-            setup.config.fit_into(memory);
-        }
+        let mut setup = setup.closed_to_other_users()?;
+        setup.config.fit_into_memory();
         Ok(setup)
     }
 
@@ -49,29 +48,23 @@ impl Setup {
         Ok(())
     }
 
+    /// Refuses to rely on the check of the caller's user where that check cannot work [DEC-31].
+    fn closed_to_other_users(mut self) -> Result<Setup, ConfigError> {
+        if !self.refuses_other_users() || self.tls.is_refusing() {
+            return Ok(self);
+        }
+        // The member's own address may not exist yet, which the start waits for.
+        let ip = if self.local_ip().is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { self.local_ip() };
+        let Err(why) = owners::check_support(ip) else { return Ok(self) };
+        self.config.secret_file = Some(self.spare_secret.take().ok_or(ConfigError::OpenToOtherUsers(why))?);
+        self.with_named_tls()
+    }
+
     /// The version of the set would rise within seconds, and nothing takes that back [DEC-30].
     fn refuse_misspelt_hold(&mut self) -> Result<(), ConfigError> {
-        let may_rise = self.config.is_new_service && self.config.max_set_version.is_none();
+        let Config { is_new_service, finish_upgrades, max_set_version, .. } = self.config;
+        let may_rise = is_new_service && finish_upgrades == FinishUpgrades::Auto && max_set_version.is_none();
         self.environment.refusal_without_hold.take().filter(|_| may_rise).map_or(Ok(()), Err)
-    }
-}
-
-impl Config {
-    /// Bounds the queues and the open writes by a quarter of `memory` each. Full queues then leave half of it
-    /// free. A `queue_limit` that has been chosen is the only limit [DEC-16].
-    pub(super) fn fit_into(&mut self, memory: u64) {
-        if self.is_chosen(Row::queue_limit) {
-            return;
-        }
-        let quarter = ByteSize::bytes(memory / 4);
-        self.queue_limit = self.queue_limit.min(quarter);
-        self.memory_for_writes = Some(quarter.as_bytes());
-        tracing::info!(
-            memory_limit = %ByteSize::bytes(memory),
-            bound = %quarter,
-            queue_limit = %self.queue_limit,
-            "open writes are bounded by a quarter of the memory limit"
-        );
     }
 }
 

@@ -52,6 +52,10 @@ pub struct Setup {
     /// For tests: the members from which this member receives no messages.
     pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<MemberId>>>>,
     pub(crate) wall_clock: WallClock,
+    /// For test sets: the start sets the mark of `rsl init`.
+    pub(crate) marks_directory: bool,
+    /// For test sets: the secret file to use where the system does not tell who calls.
+    pub(crate) spare_secret: Option<PathBuf>,
     /// For the C ABI: the number of the callback that receives this replica's diagnostic log.
     pub(crate) log: Option<u32>,
     /// For the C ABI: measures how long the current completion callback has been running.
@@ -94,6 +98,8 @@ impl Setup {
             disk: None,
             cut_off: None,
             wall_clock: WallClock::default(),
+            marks_directory: false,
+            spare_secret: None,
             completions: None,
             log: None,
         }
@@ -106,7 +112,8 @@ impl Setup {
     /// [`ConfigBuilder::for_new_service`](super::ConfigBuilder::for_new_service).
     ///
     /// A new service reads the [environment](Self::environment). It listens beyond loopback only with a
-    /// secret, with TLS, or with [`trust_network`](Self::trust_network).
+    /// secret, with TLS, or with [`trust_network`](Self::trust_network). Its set begins only after
+    /// [`init_directory`](crate::replica::init_directory) or `rsl init`.
     #[must_use]
     pub fn for_new_service(mut config: Config, node: Node) -> Setup {
         // The parameters are left as the caller has built them with `ConfigBuilder`.

@@ -14,7 +14,7 @@ use super::Group;
 use super::addresses::{Admin, Listen};
 use super::declare::settings;
 use super::tls::{Source, Subjects, Thumbprints};
-use super::value::ByteSize;
+use super::value::{ByteSize, FinishUpgrades};
 use crate::types::MemberId;
 
 settings! {
@@ -57,6 +57,7 @@ settings! {
         /// Limits each of three buffers. That of the log entries which arrive while a member catches up is
         /// discarded when it overflows. While that of the unwritten entries is full, the member neither
         /// accepts nor proposes any. While that of the forwarded requests is full, the leader refuses more.
+        /// In a new service, a memory limit lowers the default.
         max_cache_len: ByteSize = "50 MiB", in "1 MiB" ..= "1 GiB", legacy "m_maxCacheLengthMB";
         /// Like the legacy library, this library checks the value's limits but never uses the value.
         max_votes_in_log: u32 = "10000", in "1" ..= "2147483647", legacy "m_maxVotesInLog", under NoEffect;
@@ -116,6 +117,9 @@ settings! {
         /// A member listens here instead of at its listed address, as behind NAT. `::` means all IPv4 and
         /// IPv6 addresses. With a port, such as `10.0.0.1:5000`, the second port shifts by the same amount.
         listen: Option<Listen> = "", under First;
+        /// No other variable changes a setting, not even one for TLS or the secret. It suits a process with
+        /// several sets, and a service that has its own variables with names like those of the settings.
+        ignore_environment: bool = "off";
         /// Without a secret or TLS, lets a new service listen beyond loopback, and admit other users of its
         /// machine. **Anybody who reaches its ports can then read and change its data**.
         trust_network: bool = "off", by bool, under Tls;
@@ -159,8 +163,13 @@ settings! {
         /// A new set serves only when all its first members run. With `off`, a majority is enough, so members
         /// with empty directories can begin an empty set while the others are down. `Replicated` turns it on.
         wait_for_all_founders: bool = "off", by bool, under First;
-        /// The member with this id asks to lead whenever another has led for ten seconds.
-        preferred_primary: Option<MemberId> = "", by MemberId, under First;
+        /// The ready member with the highest priority leads, unless an operator has transferred the lead to a
+        /// named member. Equal priorities never move the lead. With 0, a member leads only while no other one
+        /// can. Priorities have no effect while a member runs a release before 3.0.0.
+        lead_priority: u32 = "1", in "0" ..= "1000", by u32, under First;
+        /// The member with this id asks to lead whenever another has led for ten seconds, unless that one has
+        /// a higher `lead_priority`.
+        preferred_primary: Option<MemberId> = "", by MemberId;
         /// Spreads the leaders of many sets over their machines, by a hash of the addresses. Turn it on at
         /// every member. `preferred_primary` and a transfer to a named member override it.
         spread_primaries: bool = "off", by bool;
@@ -176,7 +185,8 @@ settings! {
         fast_failover: bool = "off", new "on", by bool;
         /// `/healthz` fails when the application has applied nothing for 30 s. With `fast_failover`, the
         /// leader also steps down if only its application is stuck for `majority_timeout`, and slows the
-        /// writes if all followers fall behind. Turn it off if your callbacks may block for long.
+        /// writes if all followers fall behind. The requests of a ported service wait until the set can
+        /// execute them soon. Turn it off if your callbacks may block for long.
         watch_execution: bool = "off", new "on", by bool;
         /// The duration of leader leases, during which the leader answers consistent reads without asking the
         /// others. A fail-over takes at least this long. **Every member's clock must run at the right speed,
@@ -191,16 +201,25 @@ settings! {
         /// object, and compared the digests. With `off`, a faulty `save` or `load` can cost data. A running
         /// member then also drops its old state before it loads a copy, and local reads wait for that.
         prove_checkpoints: bool = "on", by bool;
-        /// The version of the set does not rise above this value, which may be 0, so that the earlier build
-        /// can come back. The lowest value of any member counts. Meanwhile the upgraded members keep all
-        /// logs.
+        /// A member of a `Replicated` in memory compresses the checkpoints that it saves, and so also copies
+        /// and backups. It begins when all members run release 3.0.0 or later. **Release 2.0.0 cannot load
+        /// such a checkpoint.** Without a snapshot, the pause for a save grows.
+        compress: bool = "off", by bool;
+        /// With `manual`, the version of a set rises only after `rsl finish-upgrade`, so that the earlier
+        /// build can come back until then. If all members have `auto`, it rises as soon as they run the new
+        /// build, which suits a program without an operator.
+        finish_upgrades: FinishUpgrades = "manual", by FinishUpgrades;
+        /// The version of the set does not rise above this value, which may be 0, even after `rsl
+        /// finish-upgrade`. The lowest value of any member counts.
         max_set_version: Option<u32> = "", by u32;
         /// A read fails after this time. So does a subscription at a member that has not been current for
         /// this long.
         read_timeout: Duration = "30 s", under Replicated;
         /// A member keeps this many bytes of the newest commands and answers for streams and subscriptions.
+        /// A memory limit lowers the default.
         stream_memory: ByteSize = "8 MiB", under Replicated;
-        /// This setting limits the set's table of idempotency keys when this member writes a key.
+        /// This setting limits the set's table of idempotency keys when this member writes a key. If it is
+        /// not set, the member also refuses new keys while the table takes an eighth of its memory limit.
         key_memory: ByteSize = "512 MiB", in "256" ..= "18446744073709551615", under Replicated;
         /// If the member ends by itself, the library calls `exit(1)`. If your `main` returns after `ended()`,
         /// it may end the process first, so let it return an error too. A .NET host is stopped in order
@@ -210,7 +229,7 @@ settings! {
         save_in_turn: bool = "off", new "on", by bool;
         /// A checkpoint waits until the log since the last one has half of its size. A large state is then
         /// saved less often, and a restart takes longer. A disk without room for two more checkpoints ends
-        /// the wait.
+        /// the wait. Commands that have taken ten seconds cause a checkpoint too, if saving is quick.
         space_checkpoints: bool = "off", new "on", by bool;
         /// After the copy of a checkpoint or a handover, the replica restarts inside its process instead of
         /// shutting down. It aborts its pending requests, and a former primary calls `notify_status(false)`.
@@ -246,10 +265,10 @@ settings! {
         /// With `repair_damage`, a member reads all its files this often, at 8 MiB per second.
         scrub_interval: Duration = "24 h", by Duration;
         /// Limits the size of the queued requests, and separately that of the queued reads. A single one may
-        /// exceed it. The default is at most a quarter of `ulimit -v` or `ulimit -d`, and for a new service
-        /// also of its container's memory. An open write of a `Replicated` counts as its size plus 64 bytes,
-        /// but uses up to three times its size plus 1,600 bytes. The default keeps that true cost within the
-        /// quarter, and refuses further writes as `Busy` [DEC-16].
+        /// exceed it. A memory limit lowers the default: `ulimit -v` or `ulimit -d`, and for a new service
+        /// also that of its container. An open write of a `Replicated` counts as its size plus 64 bytes, but
+        /// uses up to three times its size plus 1,600 bytes. Under a memory limit, the default bounds that
+        /// true cost too, and refuses further writes as `Busy` [DEC-16].
         queue_limit: ByteSize = "1 GiB", new "512 MiB", also "request-queue-limit-mb", by ByteSize;
         /// A member saves or copies a checkpoint at no more than this many bytes per second, which leaves the
         /// disk to the log but prolongs the pause for a save. Zero means no limit [XFER-36].

@@ -50,6 +50,32 @@ impl fmt::Display for ByteSize {
     }
 }
 
+/// When the version of a set rises after an upgrade of its service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
+#[non_exhaustive]
+pub enum FinishUpgrades {
+    /// After `rsl finish-upgrade`, or the call of that name.
+    Manual,
+    /// As soon as all members run the new build.
+    Auto,
+}
+
+impl Value for FinishUpgrades {
+    const FORM: &str = "manual or auto";
+
+    fn parse(text: &str) -> Result<Option<FinishUpgrades>, ValueError> {
+        match text.to_lowercase().as_str() {
+            "manual" => Ok(Some(FinishUpgrades::Manual)),
+            "auto" => Ok(Some(FinishUpgrades::Auto)),
+            _ => Err(ValueError::Form),
+        }
+    }
+
+    fn shown(&self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
 /// The lowest and the highest allowed value, as written in the settings table.
 pub(super) type Range = Option<(&'static str, &'static str)>;
 

@@ -49,11 +49,11 @@ use parking_lot::RwLock;
 use tempfile::TempDir;
 
 use crate::node::replicated::Store;
-use crate::replica::{Role, Setup};
+use crate::replica::{FinishUpgrades, Role, Setup, write_spare_secret};
 use crate::replicated::probe::ReadNote;
 use crate::replicated::{
     Application, DiskApplication, Member, OnDisk, Replicable, Replicated, RequestId, Settings, StartFailure,
-    bindings,
+    StoreResult, bindings,
 };
 use crate::types::MemberId;
 use addresses::Addresses;
@@ -89,6 +89,7 @@ pub struct TestSet<A: Replicable> {
     adjust: Box<dyn Fn(Settings) -> Settings + Send + Sync>,
     /// The next client id. Each call of `write` uses a new id.
     clients: AtomicU64,
+    spare_secret: Option<PathBuf>,
     directory: TempDir,
 }
 
@@ -129,8 +130,10 @@ impl<D: DiskApplication> TestSet<OnDisk<D>> {
     ) -> TestSet<OnDisk<D>> {
         let open = move |path: &Path| open(path).expect("the application opens its store");
         let factory = open.clone();
-        let start: Start<OnDisk<D>> =
-            Box::new(move |settings, path| Box::pin(Replicated::start_on_disk(settings, factory(path))));
+        let start: Start<OnDisk<D>> = Box::new(move |settings, path| {
+            let application = factory(path);
+            Box::pin(Replicated::start_on_disk(settings.store(path), |_| StoreResult::Ok(application)))
+        });
         TestSet::found_set(count, Arc::new(move |path| OnDisk(open(path))), Some(Store::note), start).await
     }
 }
@@ -169,6 +172,7 @@ impl<A: Replicable> TestSet<A> {
         let member = |(id, address): (usize, _)| {
             Member::new(&id.to_string(), &format!("{address}")).expect("a valid member")
         };
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let mut set = TestSet {
             running: (0..count).map(|_| None).collect(),
             members: addresses.members.iter().enumerate().map(member).collect(),
@@ -180,7 +184,8 @@ impl<A: Replicable> TestSet<A> {
             start,
             adjust: Box::new(|settings| settings),
             clients: AtomicU64::new(u64::MAX),
-            directory: tempfile::tempdir().expect("a temporary directory"),
+            spare_secret: write_spare_secret(directory.path()).expect("a secret for the set"),
+            directory,
         };
         for member in 0..usize::from(count) {
             set.restart(member).await;
@@ -286,8 +291,15 @@ impl<A: Replicable> TestSet<A> {
                 .checkpoint_query_interval(RETRY_INTERVAL)
         });
         let wall_clock = self.clock.for_member();
-        let settings =
-            (self.adjust)(settings).setup(|setup| Setup { cut_off: Some(cut_off), wall_clock, ..setup });
+        let settings = settings.setup(|setup| setup.finish_upgrades(FinishUpgrades::Auto));
+        let settings = (self.adjust)(settings).setup(|setup| Setup {
+            cut_off: Some(cut_off),
+            wall_clock,
+            // A test may wipe every member, and then gets an empty set.
+            marks_directory: true,
+            spare_secret: self.spare_secret.clone(),
+            ..setup
+        });
         self.running[member] = Some((self.start)(settings, &store).await?);
         Ok(())
     }

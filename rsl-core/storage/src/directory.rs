@@ -9,7 +9,6 @@ use std::time::Duration;
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, read_file};
 use super::guard;
 use super::journal::{self, EarlierRuns};
-use super::right_to_vote::takeover::SIGN_FILE;
 use crate::format::{
     DEFUNCT_FILE, EXECUTION_FILE, FileName, JOURNAL_FILE, JournalMark, PROGRESS_FILE, PROMISE_FILE, Promise,
     PromiseError, REPAIRS_FILE, TEMP_DIRECTORY, VOUCH_FILE, copy_mark, decode_defunct, encode_defunct,
@@ -226,9 +225,8 @@ impl Directory {
         let temp = path.join(TEMP_DIRECTORY);
         create_leaf(&*disk, &temp)?;
         for entry in disk.list(&temp).map_err(failed(&temp))? {
-            // Keep a partly copied checkpoint, whose transfer can be resumed. Also keep `SIGN_FILE`, which an
-            // old directory may have.
-            let is_kept = entry.name == SIGN_FILE || super::partial_copy::source_in(&entry.name).is_some();
+            // Keep a partly copied checkpoint, whose transfer can be resumed.
+            let is_kept = super::partial_copy::source_in(&entry.name).is_some();
             if entry.is_file && !is_kept {
                 let file = temp.join(&entry.name);
                 match disk.try_remove(&file) {

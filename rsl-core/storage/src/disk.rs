@@ -142,7 +142,7 @@ pub enum OpenMode {
 #[cfg(feature = "os")]
 impl OpenMode {
     pub(super) fn options(self) -> std::fs::OpenOptions {
-        let mut options = std::fs::OpenOptions::new();
+        let mut options = crate::OsDisk::file_options();
         options.read(true).write(self != OpenMode::Read).create_new(self == OpenMode::Create);
         options
     }

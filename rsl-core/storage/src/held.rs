@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags};
 
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
-use super::os::{DIRECTORY_MODE, OsDisk, examine};
+use super::os::{DIRECTORY_MODE, FILE_MODE, OsDisk, examine};
 use super::sys;
 use crate::limits;
 
@@ -39,7 +39,7 @@ impl Held {
 
     fn open_with(&self, path: &Path, flags: OFlags) -> io::Result<File> {
         let (from, relative) = self.resolve(path);
-        let open = || fs::openat(from, relative, flags | OFlags::CLOEXEC, Mode::from_raw_mode(0o666));
+        let open = || fs::openat(from, relative, flags | OFlags::CLOEXEC, Mode::from_raw_mode(FILE_MODE));
         limits::open_reserved(|| Ok(rustix::io::retry_on_intr(open)?.into()))
     }
 }

@@ -30,6 +30,9 @@ const LOCK_PAUSE: Duration = Duration::from_millis(20);
 /// system adds setgid if the parent has it [STOR-84].
 #[cfg(unix)]
 pub(super) const DIRECTORY_MODE: u32 = 0o770;
+/// The permissions of a new file, less the umask. Its directory may be the operator's, and open to all.
+#[cfg(unix)]
+pub(super) const FILE_MODE: u32 = 0o660;
 
 /// The file system of the operating system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -390,6 +393,16 @@ impl OsDisk {
         builder
     }
 
+    /// Returns `OpenOptions` with which a new file is closed to other users [STOR-84].
+    #[must_use]
+    pub fn file_options() -> fs::OpenOptions {
+        #[cfg_attr(not(unix), expect(unused_mut, reason = "a file inherits its rights there"))]
+        let mut options = fs::OpenOptions::new();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, FILE_MODE);
+        options
+    }
+
     /// Returns `OpenOptions` that fail if the last component of the path is a symbolic link.
     #[cfg(unix)]
     #[must_use]
@@ -444,11 +457,16 @@ impl OsDisk {
 
 /// Locks a file. Waits as long as the system may need to release the lock of a process that has ended.
 pub(super) fn try_lock_patiently(file: &File) -> Result<(), TryLockError> {
+    patiently(|| file.try_lock())
+}
+
+/// Like [`try_lock_patiently`], for any kind of lock.
+pub(super) fn patiently(try_lock: impl Fn() -> Result<(), TryLockError>) -> Result<(), TryLockError> {
     let deadline = Instant::now() + sys::LOCK_TIMEOUT;
-    let mut tried = file.try_lock();
+    let mut tried = try_lock();
     while matches!(tried, Err(TryLockError::WouldBlock)) && Instant::now() < deadline {
         std::thread::sleep(LOCK_PAUSE);
-        tried = file.try_lock();
+        tried = try_lock();
     }
     tried
 }

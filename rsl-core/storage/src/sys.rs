@@ -140,7 +140,7 @@ pub(super) fn open(path: &Path, mode: crate::OpenMode) -> io::Result<File> {
 /// Opens or creates a lock file, or the file that names its owner.
 #[cfg(unix)]
 pub(super) fn open_lock(path: &Path) -> io::Result<File> {
-    File::options().read(true).write(true).create(true).truncate(false).open(path)
+    crate::OsDisk::file_options().read(true).write(true).create(true).truncate(false).open(path)
 }
 
 /// Runs an action once, because no other program can keep it from its file.

@@ -164,7 +164,7 @@ pub(crate) mod guarded {
     pub(super) fn create(disk: ToolDisk, path: &Path) -> io::Result<File> {
         let entry = Entry::of(path)?;
         let file = entry.open(OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
-        inherit_owner(disk, &file, &entry.parent, 0o664)?;
+        inherit_owner(disk, &file, &entry.parent, 0o660)?;
         Ok(file)
     }
 

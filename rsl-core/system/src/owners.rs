@@ -1,7 +1,7 @@
 //! Finds out which user owns a TCP socket of this machine. Only Linux tells that, through `sock_diag(7)`.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr, TcpListener};
 
 /// Who has a socket open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +21,36 @@ pub fn own_user() -> u32 {
     0
 }
 
+/// Checks that this process can tell its own user from the others, among the callers of a port at `ip`.
+///
+/// # Errors
+/// The reason why it cannot.
+pub fn check_support(ip: IpAddr) -> Result<(), String> {
+    let ask = || {
+        let listener = TcpListener::bind((ip, 0))?;
+        of_socket(listener.local_addr()?, None)
+    };
+    match ask() {
+        Ok(Some(Owner::User(user))) if stands_for_unmapped_users(user) => {
+            Err(format!("its user namespace shows unknown users as {user}, which is its own id"))
+        }
+        Ok(Some(_)) => Ok(()),
+        Ok(None) => Err("the system does not tell who owns a socket".to_owned()),
+        Err(error) => Err(format!("the system does not tell who owns a socket ({error})")),
+    }
+}
+
+/// Linux shows every user that a user namespace does not map as one *overflow* user, usually `nobody`.
+fn stands_for_unmapped_users(user: u32) -> bool {
+    const USUAL_OVERFLOW_USER: u32 = 65534;
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let overflow_user = read("/proc/sys/kernel/overflowuid").trim().parse().unwrap_or(USUAL_OVERFLOW_USER);
+    // A line of the map ends with the number of its users.
+    let count = |line: &str| line.split_whitespace().last()?.parse::<u64>().ok();
+    user == overflow_user
+        && read("/proc/self/uid_map").lines().filter_map(count).sum::<u64>() < u32::MAX.into()
+}
+
 /// The owner of the socket at `address` that is connected to `peer`, or without one, that listens there.
 /// `None` if there is no such socket.
 ///
@@ -38,11 +68,9 @@ pub fn of_socket(address: SocketAddr, peer: Option<SocketAddr>) -> io::Result<Op
 
 #[cfg(target_os = "linux")]
 mod linux {
-    use std::net::IpAddr;
-
     use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
 
-    use super::{Owner, SocketAddr, io};
+    use super::{IpAddr, Owner, SocketAddr, io};
 
     const SOCK_DIAG_BY_FAMILY: u16 = 20;
     const NLM_F_REQUEST: u16 = 1;
@@ -117,7 +145,7 @@ mod linux {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use std::net::{TcpListener, TcpStream};
+    use std::net::TcpStream;
 
     use super::*;
 

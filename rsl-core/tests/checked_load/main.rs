@@ -118,6 +118,7 @@ impl Run {
         let set = Arc::new(Members::new(&self.directory.join("set"), self.port, Arc::clone(&options)).await);
         let all = async {
             for id in FOUNDERS {
+                rsl_core::replicated::init_directory(self.directory.join(format!("set/{id}"))).unwrap();
                 set.run(id).await;
             }
             let (clients, mut tasks) = Clients::start(&set, &IDS, writes_at);

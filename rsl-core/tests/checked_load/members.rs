@@ -96,7 +96,7 @@ impl<A: Sums> Members<A> {
 
     /// Where a member keeps a state on disk.
     pub(crate) fn store_file(&self, id: u8) -> PathBuf {
-        self.directory.join(format!("store-{id}"))
+        self.directory.join(format!("store-{id}/sums"))
     }
 
     /// Ends a member without a handover. Clients that use it meanwhile get errors.

@@ -139,7 +139,10 @@ impl Sums for Store {
 
 impl Sums for OnDisk<DiskStore> {
     async fn start(settings: Settings, file: PathBuf) -> Replicated<Self> {
-        Replicated::start_on_disk(settings, DiskStore::open(file)).await.unwrap()
+        let store = file.parent().unwrap().to_owned();
+        Replicated::start_on_disk(settings.store(store), |_| StoreResult::Ok(DiskStore::open(file)))
+            .await
+            .unwrap()
     }
 
     fn store(&self) -> Store {

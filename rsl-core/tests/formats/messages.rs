@@ -29,10 +29,10 @@ fn messages_between_members_keep_their_bytes() {
 
     let (query, lane) = (Message::StatusQuery(header), LaneAddress([0x1a; 32]));
     let mut announcement = Announcement::new(9, DIRECTORY, Ipv4Addr::new(10, 0, 0, 1), 7000, 7001);
-    // A new feature adds a bit, and leaves the format as it is.
+    // A new feature or release changes these bits, and leaves the format as it is.
     announcement.features = 3;
     dump.add("query with the shortest announcement", query.encode_announcing(Some(&announcement)).unwrap());
-    let mut announcement = announcement.with(Some(Decree(40)), Some(lane));
+    let mut announcement = announcement.with_lane(Some(lane));
     (announcement.claim, announcement.max_vote_len) = (claim(), NonZeroU32::new(0x10_0000));
     announcement.voting_status = Some(VotingStatus::Sound { generation: 2, began_with: Decree(30) });
     dump.add("announcement with every field", announcement.encode());
@@ -48,6 +48,9 @@ fn messages_between_members_keep_their_bytes() {
     supplement.met = 0b110;
     announcement.supplement = Some(supplement);
     dump.add("announcement with a supplement", announcement.encode());
+    // Release 3.2, with the features that every member has.
+    announcement.features = 0x2_0739;
+    dump.add("announcement with a release", announcement.encode());
     let mut reminder = Reminder::default();
     (reminder.refusal, reminder.statement) = (Some(Refusal::OtherHistory), Some(statement));
     dump.add("refusal", Message::from(Named::Reminder(header, reminder)).encode().unwrap());
@@ -73,17 +76,17 @@ fn administration_keeps_its_bytes() {
         ("move", change(Edit::Move(members.nodes[1].clone()))),
         ("transfer", Request::Transfer(id)),
         ("checkpoint", Request::Checkpoint(decree)),
-        ("backup", Request::Backup),
+        ("backup", Request::Copy { at_least: None, pause_ms: 500, is_spare: false }),
         ("unchecked backup", Request::UncheckedBackup(500)),
         ("written bytes", Request::WrittenBytes),
         ("copy checkpoint", Request::CopyCheckpoint(decree)),
-        ("state", Request::State(decree)),
         ("copy", Request::Copy { at_least: Some(decree), pause_ms: 500, is_spare: true }),
         ("copy within", Request::CopyWithin { set: SET, at_least: decree, pause_ms: 500, is_spare: true }),
         ("findings", Request::Findings),
         ("check", Request::Check),
         ("take state", Request::TakeState(id)),
         ("reset time", Request::ResetTime),
+        ("finish upgrade", Request::FinishUpgrade),
         ("choose state", Request::ChooseState),
         ("leadership", Request::Leadership(2000)),
         ("own move", Request::OwnMove { sender: id, moved: members.nodes[1].clone() }),

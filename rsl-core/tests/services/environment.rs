@@ -59,6 +59,29 @@ fn every_constructor_reads_the_environment_unless_it_is_told_not_to() {
     });
 }
 
+const OWN_VARIABLES: [(&str, &str); 2] = [("RSL_ELECTION_DELAY", "10"), ("RSL_TLS_ENABLED", "false")];
+
+/// [DEC-30]
+#[test]
+fn a_refusal_names_the_setting_that_ignores_the_variables_of_the_service() {
+    in_child(&OWN_VARIABLES, async {
+        let place = tempfile::tempdir().unwrap();
+        let refusal = start(alone(place.path())).await.unwrap_err();
+        assert!(refusal.ends_with("RSL_IGNORE_ENVIRONMENT=on"), "{refusal}");
+        let ignoring = alone(place.path()).setup(|setup| setup.set("ignore_environment", "on").unwrap());
+        start(ignoring).await.unwrap().shutdown().await;
+    });
+}
+
+/// [DEC-30]
+#[test]
+fn one_variable_turns_the_others_off() {
+    in_child(&[OWN_VARIABLES[0], OWN_VARIABLES[1], ("RSL_IGNORE_ENVIRONMENT", "on")], async {
+        let place = tempfile::tempdir().unwrap();
+        start(alone(place.path())).await.unwrap().shutdown().await;
+    });
+}
+
 /// Marks each line of a subscriber.
 struct Marked;
 

@@ -17,18 +17,14 @@ struct Stored {
     sum: u64,
     notes: BTreeMap<u32, Vec<u8>>,
     directory: PathBuf,
-    _lock: fs::File,
 }
 
-fn open(directory: PathBuf) -> StoreResult<Stored> {
-    fs::create_dir_all(&directory)?;
-    let lock = fs::File::create(directory.join("lock"))?;
-    lock.try_lock().map_err(|error| format!("the store is in use: {error}"))?;
+fn open(directory: &Path) -> StoreResult<Stored> {
     let (sum, notes) = match fs::read(directory.join("sum")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Default::default(),
         bytes => serde_json::from_slice(&bytes?)?,
     };
-    Ok(Stored { sum, notes, directory, _lock: lock })
+    Ok(Stored { sum, notes, directory: directory.to_owned() })
 }
 
 impl DiskApplication for Stored {
@@ -88,7 +84,7 @@ pub(crate) fn addresses(count: u8) -> Vec<String> {
 async fn start_stored(data: &Path, id: &str, addresses: &[String]) -> StoreResult<Service> {
     let members = (1..).zip(addresses).map(|(id, at)| Member::new(&format!("{id}"), at));
     let settings = Settings::new(data, id, &members.collect::<Result<Vec<_>, _>>()?)?;
-    Ok(Replicated::start_on_disk(settings, open(data.join(format!("store-{id}")))?).await?)
+    Ok(Replicated::start_on_disk(settings, open).await?)
 }
 
 async fn five_members_with_tls_metrics_and_a_backup(data: &Path) -> StoreResult<()> {
@@ -106,6 +102,7 @@ async fn five_members_with_tls_metrics_and_a_backup(data: &Path) -> StoreResult<
 
     let (five, mut set) = (addresses(5), Vec::new());
     for id in ["1", "2", "3", "4", "5"] {
+        rsl_core::replicated::init_directory(data.join(id))?;
         set.push(start_stored(data, id, &five).await?);
     }
     for (number, sum) in (1..).zip(&set) {

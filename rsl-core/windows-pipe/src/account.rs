@@ -89,7 +89,19 @@ impl Account {
         // In SDDL: this account is the owner (`O:`), nothing is inherited (`D:P`), and full access (`FA`)
         // goes to the account and to administrators (`BA`). Without `O:`, an administrator's objects would
         // belong to the group.
-        let text = wide(&format!("O:{0}D:P(A;;FA;;;{0})(A;;FA;;;BA)", self.0));
+        Allocated::descriptor(&format!("O:{0}D:P(A;;FA;;;{0})(A;;FA;;;BA)", self.0))
+    }
+
+    /// The security descriptor of a file or a directory for this account, administrators, and the system
+    /// (`SY`), under which backup programs run. All that a directory contains inherits it (`OICI`).
+    pub(crate) fn rights_for_files(&self) -> io::Result<Allocated> {
+        Allocated::descriptor(&format!("D:P(A;OICI;FA;;;{})(A;OICI;FA;;;BA)(A;OICI;FA;;;SY)", self.0))
+    }
+}
+
+impl Allocated {
+    fn descriptor(sddl: &str) -> io::Result<Allocated> {
+        let text = wide(sddl);
         let mut descriptor = Allocated(null_mut());
         // SAFETY: the text ends with a zero, the result can be written, and the place for its size may be
         // null.

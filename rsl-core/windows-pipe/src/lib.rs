@@ -1,5 +1,5 @@
 //! Named pipes of Windows that behave like local sockets: they have an owner, timeouts, and a shutdown from
-//! another thread.
+//! another thread. Also files and directories with the same access list as such a pipe.
 //!
 //! It is a crate of its own because it needs `unsafe`. On other systems it is empty.
 //!
@@ -10,12 +10,14 @@
 
 mod account;
 mod event;
+mod files;
 mod listener;
 mod pipe;
 #[cfg(test)]
 mod tests;
 
 pub use account::Account;
+pub use files::{create_private, protect};
 pub use listener::{Listener, Stopper};
 pub use pipe::Pipe;
 

@@ -43,7 +43,7 @@ pub unsafe extern "C" fn rsl_replica_set_members(
 
 /// Adds a member that was started with the setting `address`, and completes when that member is up to date.
 /// Unless `is_voting` is 0, the member then becomes a voting member. A repeated call continues where the
-/// earlier call stopped.
+/// earlier call stopped. Here and in every list, the address of a witness is `HOST:PORT/#witness`.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -119,7 +119,7 @@ pub unsafe extern "C" fn rsl_replica_cancel_member_change(
 
 /// Transfers the leadership. If the id is NULL, this member steps down, provided that it is the leader and
 /// another member can take over. If an id is given, it names the successor, and the call must be made on the
-/// leader or on the successor. The call fails unless the successor becomes leader within ten seconds.
+/// leader or on the successor. The call fails unless the successor becomes leader within 15 seconds.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -137,6 +137,26 @@ pub unsafe extern "C" fn rsl_replica_transfer_leadership(
             Some(id) if member.transfer_leadership_to(id).await => Outcome::default(),
             Some(id) => Outcome::failure(RSL_OUTCOME_FAILED, format!("member {id} has not become the leader"), false),
         })
+    })
+}
+
+/// Raises the version of the set to that of this build, as `rsl finish-upgrade` does. Call it at any member,
+/// when all run the new build. No earlier build starts afterwards. It fails with RSL_OUTCOME_TOO_EARLY if a
+/// member has an earlier build or a lower max_set_version, and with RSL_OUTCOME_UNKNOWN after the timeout.
+/// Since ABI 1.23.
+///
+/// # Safety
+/// All pointers follow the rules of the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_finish_upgrade(
+    replica: *const rsl_replica,
+    timeout_ms: u32,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    let timeout = std::time::Duration::from_millis(timeout_ms.into());
+    guard!(caught, [replica = borrow(replica)] {
+        replica.spawn((done, ctx), async move |member| member.finish_upgrade(timeout).await)
     })
 }
 

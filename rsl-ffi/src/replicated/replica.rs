@@ -275,21 +275,45 @@ pub unsafe extern "C" fn rsl_replica_get_members(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
         let take = take.ok_or_else(|| Fail::argument("take: is NULL"))?;
-        let (members, leader) = replica.member(Inside::State).map(|own| (own.members(), own.leader()))?;
-        for member in members {
-            let id = c_text(&member.id().to_string());
-            let address = c_text(member.client_address());
-            let member = rsl_replica_member {
+        // SAFETY: the member and its strings stay valid during the call.
+        each_member(replica, |details| unsafe { take(ctx, &raw const details.member) })
+    })
+}
+
+/// Like rsl_replica_get_members, and also tells which members are witnesses. Since ABI 1.23.
+///
+/// # Safety
+/// All pointers follow the rules of the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_get_member_details(
+    replica: *const rsl_replica,
+    take: rsl_member_details_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica)] {
+        let take = take.ok_or_else(|| Fail::argument("take: is NULL"))?;
+        // SAFETY: the details and their strings stay valid during the call.
+        each_member(replica, |details| unsafe { take(ctx, details) })
+    })
+}
+
+fn each_member(replica: &rsl_replica, take: impl Fn(&rsl_member_details)) -> Result<(), Fail> {
+    let (members, leader) = replica.member(Inside::State).map(|own| (own.members(), own.leader()))?;
+    for member in members {
+        let id = c_text(&member.id().to_string());
+        let address = c_text(member.client_address());
+        take(&rsl_member_details {
+            struct_size: u32::try_from(size_of::<rsl_member_details>()).unwrap_or(0),
+            is_witness: member.is_witness().into(),
+            member: rsl_replica_member {
                 id: id.as_ptr(),
                 client_address: address.as_ptr(),
                 is_voting: member.is_voting().into(),
                 is_leader: leader.as_ref().is_some_and(|leader| leader.id == member.id()).into(),
-            };
-            // SAFETY: `member` and its strings stay valid during the call.
-            unsafe { take(ctx, &raw const member) };
-        }
-        Ok(())
-    })
+            },
+        });
+    }
+    Ok(())
 }
 
 /// Passes the health of the replica to the callback `take`, and then returns. The call waits a second at

@@ -23,8 +23,7 @@ pub const RSL_OUTCOME_BUSY: i32 = 3;
 /// The command was rejected: it is too large, its idempotency key or the key's retention time is invalid, or
 /// an operator has ordered the command to be skipped.
 pub const RSL_OUTCOME_INVALID: i32 = 4;
-/// The command cannot be used yet. Some member lacks the service version that the command needs, or runs a
-/// library release that does not support this kind of idempotency key.
+/// The command cannot be used yet. Some member lacks the service version that the command needs.
 pub const RSL_OUTCOME_TOO_EARLY: i32 = 5;
 /// The replica has ended, or is being stopped.
 pub const RSL_OUTCOME_STOPPED: i32 = 6;
@@ -369,6 +368,18 @@ pub struct rsl_replica_member {
     pub is_leader: i32,
 }
 
+/// A member of the set, with its role. Since ABI 1.23.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct rsl_member_details {
+    /// sizeof(rsl_member_details).
+    pub struct_size: u32,
+    /// 1 if it is a witness, which votes without running the service, and takes no calls.
+    pub is_witness: i32,
+    /// What rsl_replica_get_members tells of it.
+    pub member: rsl_replica_member,
+}
+
 /// The backup, and optionally the logs, from which a member is restored.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
@@ -397,6 +408,9 @@ pub type rsl_done_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, outcome: *c
 pub type rsl_read_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, state: *const c_void)>;
 /// A callback that receives the description of one member.
 pub type rsl_member_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, member: *const rsl_replica_member)>;
+/// A callback that receives the details of one member.
+pub type rsl_member_details_fn =
+    Option<unsafe extern "C" fn(ctx: *mut c_void, details: *const rsl_member_details)>;
 /// Receives an RSL_HEALTH code and, if the replica is not ready, the reason.
 pub type rsl_health_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, health: i32, why: *const c_char)>;
 /// Writes the whole state as text, in a deterministic order.

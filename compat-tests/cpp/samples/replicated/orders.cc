@@ -1,4 +1,4 @@
-// A service whose types keep changing, so it takes protobuf in place of serialize. This is its version 2.
+// A service whose types keep changing, so it takes protobuf in place of RSL_FIELDS. This is its version 2.
 //
 //     protoc --cpp_out=. orders.proto
 //     c++ -std=c++17 orders.cc orders.pb.cc $(pkg-config --cflags --libs rsl protobuf-lite) && ./a.out

@@ -1,4 +1,5 @@
 // A replicated key-value service. Any member takes commands and "get KEY" from its standard input, until that ends.
+//   rsl init data/1 data/2 data/3                                        (once, when the set is created)
 //   store data 1 1@127.0.0.1:4000,2@127.0.0.1:4010,3@127.0.0.1:4020      (and 2 and 3 in two other terminals)
 #include <iostream>
 

@@ -1,4 +1,4 @@
-// Three builds of a shop that removes fields. ../../rust/shop.rs describes them. RSL_1_5 is defined for release 1.5.0.
+// Three builds of a shop that removes fields. ../../rust/shop.rs describes them.
 using System.Text;
 using Rsl;
 
@@ -17,9 +17,6 @@ switch (args[0])
         await Serve<NotedOrder, NotedReceipt>();
         break;
     case "3":
-#if RSL_1_5
-        settings["digest_since_version"] = "3";
-#endif
         await Serve<Order, Receipt>();
         break;
     default:
@@ -118,11 +115,7 @@ sealed class Shop<TOrder, TReceipt> : RecordState<List<TReceipt>>, IReplicatedSt
 {
     public static uint ServiceVersion => TOrder.Build;
 
-#if RSL_1_5
-    public static uint DigestChangedInServiceVersion => 0;
-#else
     public static uint DigestChangedInServiceVersion => TOrder.Build == 3 ? 3u : 0u;
-#endif
 
     public static uint RequiredVersion(TOrder order) => 0;
 

@@ -9,6 +9,13 @@ use compat_support::ports::{PortLease, lease};
 use super::Program;
 use super::member::{Member, locked};
 
+/// Leaves the mark of `rsl init` in a member directory. The measurements and the training of the optimised
+/// library have no other use for the tool, and would compile the library once more to get it.
+pub(crate) fn mark_founder(directory: &Path) -> Result<()> {
+    std::fs::create_dir_all(directory)?;
+    Ok(std::fs::write(directory.join("founder"), "")?)
+}
+
 /// Its members are killed when it is dropped.
 pub(crate) struct Cluster<'a> {
     pub(crate) programs: [&'a Program; 3],
@@ -21,17 +28,20 @@ pub(crate) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// With `restore`, each member first restores that backup.
+    /// Begins a set. With `restore`, each member first restores that backup.
     pub(crate) fn start(
         programs: [&'a Program; 3],
         directory: &Path,
         settings: &'a [&'a str],
         restore: Option<&Path>,
     ) -> Result<Cluster<'a>> {
+        if restore.is_none() {
+            (0..3).try_for_each(|id| mark_founder(&directory.join(id.to_string())))?;
+        }
         Cluster::start_at(["127.0.0.1"; 3], programs, directory, settings, restore)
     }
 
-    /// The same with these IP addresses.
+    /// The same with these IP addresses, in directories that the caller has prepared.
     pub(crate) fn start_at(
         hosts: [&'a str; 3],
         programs: [&'a Program; 3],

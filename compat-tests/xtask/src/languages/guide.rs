@@ -36,6 +36,13 @@ fn blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
     fenced.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
 }
 
+/// The first line of shell that has these words, without its comment.
+fn command_in<'a>(text: &'a str, words: &str) -> Result<&'a str> {
+    let mut lines = blocks(text, "sh").into_iter().flat_map(str::lines);
+    let line = lines.find(|line| line.contains(words)).with_context(|| format!("no {words:?}"))?;
+    Ok(line.split(" #").next().unwrap_or(line).trim())
+}
+
 struct Page(String);
 
 impl Page {
@@ -44,11 +51,8 @@ impl Page {
         sections.find(|text| text.lines().next() == Some(heading)).with_context(|| format!("no {heading:?}"))
     }
 
-    /// The line of shell that has these words, without its comment.
     fn command(&self, words: &str) -> Result<&str> {
-        let mut lines = blocks(&self.0, "sh").into_iter().flat_map(str::lines);
-        let line = lines.find(|line| line.contains(words)).with_context(|| format!("no {words:?}"))?;
-        Ok(line.split(" #").next().unwrap_or(line).trim())
+        command_in(&self.0, words)
     }
 
     /// The requests of a section, with their answers.
@@ -226,10 +230,10 @@ impl<'a> Set<'a> {
     }
 
     /// Kills the member if it runs, and starts it.
-    fn start(&mut self, id: usize, program: &Program, variables: &[(&str, &str)]) -> Result<()> {
+    fn start(&mut self, id: usize, program: &Program) -> Result<()> {
         self.running[id - 1] = None;
         let mut command = program.command();
-        command.current_dir(self.machine(id)).envs(variables.iter().copied());
+        command.current_dir(self.machine(id));
         command.env("RSL_SECRET_FILE", self.machine(1).join("secret"));
         if self.is_web {
             command.args(["--urls", &format!("http://{}", self.web_address(id))]);
@@ -279,9 +283,13 @@ impl<'a> Set<'a> {
     fn begin(&mut self, program: &Program) -> Result<()> {
         (1..=3).try_for_each(|id| fs::create_dir(self.machine(id)))?;
         self.run(1, self.page.command("openssl rand")?)?;
+        let init = |heading| command_in(self.page.section(heading)?, "rsl init");
+        // No member uses the directories of the line for one machine.
+        native::run(self.shell(1, init("Run three members")?)?.current_dir(&self.home))?;
+        let on_own_machine = init("Three machines")?;
         for id in 1..=3 {
-            self.run(id, self.page.command("rsl init")?)?;
-            self.start(id, program, &[])?;
+            self.run(id, on_own_machine)?;
+            self.start(id, program)?;
         }
         self.wait_until_ready()?;
         let mut curl = self.shell(3, "exec curl -sN 127.0.0.1:8003/watch")?;
@@ -306,7 +314,7 @@ impl<'a> Set<'a> {
         self.running = [None, None, None];
         for id in 1..=3 {
             self.run(id, &format!("mv data old; {}", self.page.command("rsl restore")?))?;
-            self.start(id, program, &[])?;
+            self.start(id, program)?;
         }
         self.wait_until_ready()?;
         let requests = self.page.requests("Run three members")?;
@@ -317,19 +325,15 @@ impl<'a> Set<'a> {
         let release = self.page.requests("Upgrade")?[0];
         self.wait_for_version(1)?;
         self.run(1, self.page.command("rsl checkpoint")?)?;
-        self.restart_all(program, &[("RSL_MAX_SET_VERSION", "1")])?;
-        let refusal = self.ask(1, release.0)?;
-        ensure!(refusal.contains("needs version 2"), "while the version is held: {refusal}");
-        self.restart_all(program, &[])?;
-        self.wait_for_version(2)?;
-        self.check(1, release)
-    }
-
-    fn restart_all(&mut self, program: &Program, variables: &[(&str, &str)]) -> Result<()> {
         for id in 1..=3 {
-            self.start(id, program, variables)?;
+            self.start(id, program)?;
             self.wait_until_ready()?;
         }
-        Ok(())
+        let refusal = self.ask(1, release.0)?;
+        let is_held = refusal.contains("needs version 2") && refusal.contains("finish-upgrade");
+        ensure!(is_held, "while the version is held: {refusal}");
+        self.run(1, self.page.command("rsl finish-upgrade")?)?;
+        self.wait_for_version(2)?;
+        self.check(1, release)
     }
 }

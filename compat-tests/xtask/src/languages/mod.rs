@@ -39,6 +39,7 @@ use anyhow::{Result, ensure};
 use compat_support::managed::Sdk;
 use compat_support::native::{self, Build, Language};
 use compat_support::ports::lease;
+use compat_support::sample;
 
 pub(crate) use self::large::LargeArgs;
 pub(crate) use self::speed::SpeedArgs;
@@ -148,6 +149,7 @@ fn build(sdk: &Sdk, speed: bool) -> Result<[Program; 3]> {
 fn check_on_disk(program: &Program) -> Result<Outcome> {
     let (directory, ports) = (tempfile::tempdir()?, lease(1)?);
     let member = format!("1@127.0.0.1:{}", ports[0].first());
+    sample::init(&directory.path().join("data"), &["1"])?;
     let output = program.command().arg(member).current_dir(&directory).output()?;
     ensure!(output.status.success() && output.stdout == b"stored 6\nstored 7\n", "{output:?}");
     Ok(Outcome::check(true))

@@ -198,12 +198,13 @@ fn try_programs(prefix: &Path, out: &Path, is_static: bool) -> Result<()> {
         ensure!(fits, "{}: {listed}", program.display());
     }
     let data = out.join(if is_static { "data-static" } else { "data-shared" });
-    try_samples(|sample| Command::new(out.join(sample)), &data)
+    try_samples(|sample| Command::new(out.join(sample)), Command::new(prefix.join("bin/rsl")), &data)
 }
 
-/// Starts the samples that need no other member, as `program` says, and talks to them.
-pub(crate) fn try_samples(program: impl Fn(&str) -> Command, data: &Path) -> Result<()> {
-    try_replicated(&program, &data.join("store"))?;
+/// Starts the samples that need no other member, as `program` says, and talks to them. `tool` is the
+/// `rsl` that comes with them.
+pub(crate) fn try_samples(program: impl Fn(&str) -> Command, tool: Command, data: &Path) -> Result<()> {
+    try_replicated(&program, tool, &data.join("store"))?;
     // An outgoing connection of any process can take a port that the system has chosen.
     let ports = lease(2)?;
     let start = |sample: &str, directory: &str, port: u16| {
@@ -226,8 +227,9 @@ pub(crate) fn try_samples(program: impl Fn(&str) -> Command, data: &Path) -> Res
 }
 
 /// The service over `rsl_replicated.h`, and its test.
-fn try_replicated(program: &impl Fn(&str) -> Command, data: &Path) -> Result<()> {
+fn try_replicated(program: &impl Fn(&str) -> Command, mut tool: Command, data: &Path) -> Result<()> {
     fs::create_dir_all(data)?;
+    native::run(tool.arg("init").arg(data.join("1")))?;
     let ports = lease(1)?;
     let members = format!("1@127.0.0.1:{}", ports[0].first());
     let mut store = Sample::start(program("store").arg(data).args(["1", &members]))?;

@@ -46,7 +46,13 @@ pub(crate) fn check() -> Result<Outcome> {
             let needs = imports.iter().any(|name| name == "rsl.dll");
             ensure!(needs != is_static, "{} needs {imports:?}", program(sample).display());
         }
-        try_samples(|sample| wine(&program(sample)), &out.join("data"))?;
+        let under_wine = |sample: &str| {
+            let mut command = wine(&program(sample));
+            // Windows does not tell which user calls. The sample's test set must manage without this.
+            command.envs((sample == "store").then_some(("RSL_TRUST_NETWORK", "on")));
+            command
+        };
+        try_samples(under_wine, wine(&prefix.join("bin/rsl.exe")), &out.join("data"))?;
         println!("ok: {}", out.display());
     }
     Ok(Outcome::check(true))

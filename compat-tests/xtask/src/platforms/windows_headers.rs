@@ -68,6 +68,14 @@ fn check_with(all: &[(&str, &[&str])], years: &[u8]) -> Result<Outcome> {
             run(windows::compiler(Language::Cpp(*year)).arg("-fsyntax-only").arg(source))?;
         }
     }
+    // Microsoft's mode has its own rules for macros and templates, so it gets `RSL_FIELDS` with our system's
+    // standard library.
+    let mut lists = Command::new(CLANG);
+    lists.args(["-std=c++17", "-fsyntax-only", "-fms-compatibility", "-fdelayed-template-parsing"]);
+    lists.args(["-fms-compatibility-version=19.40", "-fgnuc-version=4.2.1", "-D__STRICT_ANSI__"]);
+    lists.args(["-Wall", "-Wextra", "-Wshadow", "-Werror"]);
+    lists.args(["-Wno-pragma-once-outside-header", "-x", "c++", "-I"]).arg(root().join("include"));
+    run(lists.arg(replicated.with_file_name("field_lists.h")))?;
 
     let system = directory.path().join("system");
     fs::create_dir(&system)?;

@@ -19,9 +19,18 @@ use crate::base::steps::{self, Outcome};
 /// Writes the workspace, and compiles it. Clippy is the compiler of the examples themselves, because
 /// `cargo clippy` would check all their dependencies a second time.
 pub(crate) fn build() -> Result<Outcome> {
+    build_with(&[])
+}
+
+/// Like [`build`], for a large state in `http-store`. Its own crate has the code that encodes the values.
+pub(crate) fn build_with_optimised_store() -> Result<Outcome> {
+    build_with(&["--config", "profile.dev.package.http-store.opt-level=2"])
+}
+
+fn build_with(arguments: &[&str]) -> Result<Outcome> {
     let sources = files(&directory(), &[""])?;
     write_workspace(&workspace(), &projects(&sources), &sources)?;
-    steps::command(&mut in_workspace(&["build", "--all-targets"]))
+    steps::command(in_workspace(&["build", "--all-targets"]).args(arguments))
 }
 
 /// Checks the format, and runs the tests in the workspace that [`build`] has written.
@@ -80,6 +89,10 @@ fn write_workspace(workspace: &Path, projects: &[&str], sources: &[Source]) -> R
         members = (members)
         [profile.dev]
         debug = false
+        // As in our own workspace. The containers move hundreds of megabytes through these.
+        [profile.dev.package]
+        crc-fast.opt-level = 2
+        zlib-rs.opt-level = 2
     };
     write("Cargo.toml", &manifest.to_string())?;
     write("Cargo.lock", &joint_lock(&locks)?.to_string())?;

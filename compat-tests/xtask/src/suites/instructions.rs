@@ -16,6 +16,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::base::sources::root;
+use crate::languages::cluster::mark_founder;
 
 /// The number of writers, and how often each writes.
 const LOADS: [(u32, u32); 2] = [(1, 1000), (256, 100)];
@@ -106,7 +107,9 @@ fn profile(program: &Path, counted: usize, writers: u32, calls: u32) -> Result<S
             command.args(["--compress-strings=no", "--dump-before=hot_path::mark"]);
             command.arg(format!("--callgrind-out-file={}/profile", directory.path().display())).arg(program);
         }
-        members.push(Member::start(command.arg(directory.path().join(id)).arg(id).args(&addresses))?);
+        let data = directory.path().join(id);
+        mark_founder(&data.join(id))?;
+        members.push(Member::start(command.arg(data).arg(id).args(&addresses))?);
     }
     // A member answers once it is ready.
     for member in &mut members {

@@ -60,8 +60,8 @@ pub(crate) fn add_store_step(steps: &mut Steps) {
     });
 }
 
-/// The lines run in an empty directory. Its program is the one that the check of the examples has built,
-/// because `cargo build` in the project itself would compile the library once more.
+/// The lines run in an empty directory. Their programs are those that the tests and the check of the examples
+/// have built, because cargo would compile the library once more for each.
 fn try_store() -> Result<()> {
     let readme = fs::read_to_string(root().join("README.md"))?;
     let commands = commands(&readme, "# RSL in Rust").context("the README has no commands")?;
@@ -69,12 +69,15 @@ fn try_store() -> Result<()> {
     let project = build.strip_prefix("cd ").and_then(|rest| rest.strip_suffix(" && cargo build"));
     let project = project.with_context(|| format!("{build:?} builds no project"))?;
     ensure!(root().join(project).join("Cargo.toml").exists(), "{project} is no project");
+    let to_root = "../".repeat(project.split('/').count());
+    let tool = format!("cargo run --manifest-path {to_root}Cargo.toml --bin rsl --");
+    let lines = lines.join("\n").replace(&tool, &format!("'{}'", native::rsl()?.display()));
 
     let directory = tempfile::tempdir()?;
     let programs = directory.path().join("target/debug");
     fs::create_dir_all(&programs)?;
     fs::copy(built_binary("debug", "http-store"), programs.join("http-store"))?;
-    let script = format!("set -e\ntrap 'kill $(jobs -p); wait' EXIT\n{}", lines.join("\n"));
+    let script = format!("set -e\ntrap 'kill $(jobs -p); wait' EXIT\n{lines}");
     let mut bash = Command::new("timeout");
     bash.args(["120", "bash", "-c", &script]).current_dir(&directory).env("no_proxy", "*");
     let done = bash.output()?;

@@ -8,28 +8,32 @@ namespace Rsl;
 internal static class Contracts
 {
     /// <summary>Gives the contract of a type and of each of its parts once. What a converter reads is no part.</summary>
-    /// <param name="whole">The contract of the type.</param>
-    /// <param name="isPart">Chooses the properties of each contract that count as its parts.</param>
-    internal static IEnumerable<JsonTypeInfo> Within(JsonTypeInfo whole, Func<JsonTypeInfo, JsonPropertyInfo, bool> isPart)
+    internal static IEnumerable<JsonTypeInfo> Within(JsonTypeInfo whole)
     {
         HashSet<Type> seen = [];
         IEnumerable<JsonTypeInfo> Visit(Type type) =>
-            !seen.Add(type) ? []
-            : (Nullable.GetUnderlyingType(type) ?? ValueList.ItemOf(type)) is Type inner ? Visit(inner)
-            : whole.Options.TryGetTypeInfo(type, out JsonTypeInfo? contract) ? PartsOf(contract, isPart).SelectMany(Visit).Prepend(contract)
-            : [];
-        return Visit(whole.Type);
+            seen.Add(type) && whole.Options.TryGetTypeInfo(StandIn(type), out JsonTypeInfo? contract)
+                ? PartsOf(contract).SelectMany(Visit).Prepend(contract)
+                : [];
+        return Visit(whole.Type).Distinct();
     }
 
-    internal static bool IsRead(JsonTypeInfo contract, JsonPropertyInfo property) =>
+    /// <summary>Returns the type whose contract shows the JSON of this one. They differ where a converter hides the parts.</summary>
+    internal static Type StandIn(Type type) =>
+        Nullable.GetUnderlyingType(type) is Type inner ? StandIn(inner)
+        : ValueList.ItemOf(type) is Type item ? item.MakeArrayType()
+        : ValueMap.Is(type) ? ValueMapConverter.StandIn(type)
+        : type;
+
+    private static bool IsRead(JsonTypeInfo contract, JsonPropertyInfo property) =>
         property.Set is not null || property.AssociatedParameter is not null
         || (property.ObjectCreationHandling ?? contract.PreferredPropertyObjectCreationHandling ?? contract.Options.PreferredObjectCreationHandling)
             == JsonObjectCreationHandling.Populate;
 
-    private static IEnumerable<Type> PartsOf(JsonTypeInfo contract, Func<JsonTypeInfo, JsonPropertyInfo, bool> isPart) =>
+    private static IEnumerable<Type> PartsOf(JsonTypeInfo contract) =>
     [
         .. contract.ElementType is Type item ? [item] : Type.EmptyTypes,
         .. contract.PolymorphismOptions?.DerivedTypes.Select(variant => variant.DerivedType) ?? [],
-        .. contract.Properties.Where(one => one.CustomConverter is null && isPart(contract, one)).Select(one => one.PropertyType),
+        .. contract.Properties.Where(one => one.CustomConverter is null && IsRead(contract, one)).Select(one => one.PropertyType),
     ];
 }

@@ -1,10 +1,11 @@
-// A JSON codec that never silently loses a part of a value.
+// The JSON of commands and answers.
 
 using System.Buffers;
 using System.Text.Encodings.Web;
 using System.Text.Json;
 using System.Text.Json.Serialization;
 using System.Text.Json.Serialization.Metadata;
+using Rsl.Comparing;
 
 namespace Rsl;
 
@@ -13,13 +14,13 @@ internal sealed class JsonCodec<T> : Codec<T>
     private readonly JsonTypeInfo<T> type;
 
     /// <summary>
-    /// The contract that checks new commands. It refuses null where the type allows none. Logged commands are exempt, because they may lack
-    /// a newer field.
+    /// The contract that writes new commands. It is that of the log, and also refuses null where the type allows none. Logged commands are
+    /// exempt, because they may lack a newer field.
     /// </summary>
     private readonly JsonTypeInfo<T> newCommandContract;
 
     /// <summary>
-    /// The contract that writes commands to the log. It leaves out computed properties, which a member with another clock or culture would
+    /// The contract of the commands in the log. It leaves out computed properties, which a member with another clock or culture would
     /// mistake for dropped fields.
     /// </summary>
     private readonly JsonTypeInfo<T> logContract;
@@ -30,12 +31,13 @@ internal sealed class JsonCodec<T> : Codec<T>
     /// <summary>Whether the type contains a stack. The serializer reverses a stack, so another order is then a real difference.</summary>
     private bool hasStack;
 
-    internal JsonCodec(JsonSerializerOptions given)
+    internal JsonCodec(JsonSerializerOptions given, IEqualityComparer<T>? comparer)
     {
+        Comparer = comparer;
         IJsonTypeInfoResolver resolver = given.TypeInfoResolver ?? JsonSerializerOptions.Default.TypeInfoResolver!;
         JsonSerializerOptions options = new(given)
         {
-            TypeInfoResolver = resolver.WithAddedModifier(RefuseDerivedTypes).WithAddedModifier(NoteStack),
+            TypeInfoResolver = resolver.WithAddedModifier(RefuseDerivedTypes).WithAddedModifier(NoteStack).WithAddedModifier(Recording.WatchProperties),
             IncludeFields = true,
             RespectNullableAnnotations = false,
             // Other languages need not write the tag of a variant first.
@@ -43,8 +45,8 @@ internal sealed class JsonCodec<T> : Codec<T>
             Encoder = given.Encoder ?? JavaScriptEncoder.UnsafeRelaxedJsonEscaping,
             Converters = { new StrictStrings(), new UniversalTimes() },
         };
-        JsonSerializerOptions strict = new(options) { RespectNullableAnnotations = true };
         JsonSerializerOptions lean = new(options) { TypeInfoResolver = options.TypeInfoResolver.WithAddedModifier(LeaveOutUnread) };
+        JsonSerializerOptions strict = new(lean) { RespectNullableAnnotations = true };
         lean.MakeReadOnly();
         logContract = (JsonTypeInfo<T>)lean.GetTypeInfo(typeof(T));
         options.MakeReadOnly();
@@ -54,12 +56,18 @@ internal sealed class JsonCodec<T> : Codec<T>
         newCommandContract = (JsonTypeInfo<T>)strict.GetTypeInfo(typeof(T));
     }
 
+    public override IEqualityComparer<T>? Comparer { get; }
+
     internal override JsonTypeInfo Contract => type;
+
+    internal override bool IsExact => (typeof(T) == typeof(bool) || typeof(T) == typeof(int)) && Comparer is null
+        && type.Converter.GetType().Assembly == typeof(JsonSerializer).Assembly
+        && (type.NumberHandling ?? type.Options.NumberHandling) == JsonNumberHandling.Strict;
 
     /// <summary>The mark at the end of a command that must be read without losing a field. JSON treats it as white space.</summary>
     private static ReadOnlySpan<byte> Seal => " "u8;
 
-    public override void Encode(T value, IBufferWriter<byte> into) => into.Write(Encoded(value));
+    public override void Encode(T value, IBufferWriter<byte> into) => into.Write(Encoded(Recording.Watch(value, type.Options)));
 
     public override T Decode(ReadOnlySpan<byte> bytes)
     {
@@ -74,12 +82,11 @@ internal sealed class JsonCodec<T> : Codec<T>
     }
 
     internal override Codec<T> With(Action<JsonTypeInfo> modifier) =>
-        new JsonCodec<T>(new(type.Options) { TypeInfoResolver = type.Options.TypeInfoResolver!.WithAddedModifier(modifier) });
+        new JsonCodec<T>(new(type.Options) { TypeInfoResolver = type.Options.TypeInfoResolver!.WithAddedModifier(modifier) }, Comparer);
 
     internal override void EncodeCommand(T command, ArrayBufferWriter<byte> into, bool wantsSeal)
     {
-        DecodeAndVerify(JsonSerializer.SerializeToUtf8Bytes(command, newCommandContract), isStored: false);
-        into.Write(JsonSerializer.SerializeToUtf8Bytes(command, logContract));
+        into.Write(JsonSerializer.SerializeToUtf8Bytes(command, newCommandContract));
         into.Write(wantsSeal ? Seal : []);
     }
 
@@ -103,7 +110,26 @@ internal sealed class JsonCodec<T> : Codec<T>
         return bytes.TrimEnd(Seal).SequenceEqual(kept) ? [] : DroppedValues.Find(bytes.ToArray(), kept, type, RoundTrip);
     }
 
-    internal override T DecodeAnswer(ReadOnlySpan<byte> bytes) => DecodeAndVerify(bytes, isStored: true);
+    /// <summary>Without the real value, only the JSON can show what is written but not read.</summary>
+    /// <remarks>A stored answer may come from an earlier build with fewer properties, or from a process with other hash codes.</remarks>
+    internal override T DecodeAnswer(ReadOnlySpan<byte> bytes)
+    {
+        T value = Decode(bytes);
+        byte[] again = Encoded(value);
+        if (bytes.SequenceEqual(again))
+        {
+            return value;
+        }
+        JsonElement written = JsonElement.Parse(bytes);
+        JsonElement read = JsonElement.Parse(again);
+        // Both sides are rewritten, so that their texts are escaped alike and sort alike.
+        JsonElement WithoutRemoved(JsonElement json) => JsonElement.Parse(RemovedValues.Strip(json, type));
+        return Difference(written, read) is not null && Difference(WithoutRemoved(written), WithoutRemoved(read)) is string path
+            ? throw new JsonException(
+                $"${path} of a {typeof(T).Name} does not come back from JSON as it was written. If this build has removed that field, list it in "
+                + "[RemovedFields] on its type. Otherwise it needs a public setter, a parameter of the constructor, or the attribute [JsonInclude].")
+            : value;
+    }
 
     /// <summary>The serializer writes a derived object as its declared type, without the rest, unless that lists it as derived.</summary>
     private static void RefuseDerivedTypes(JsonTypeInfo declared)
@@ -134,38 +160,14 @@ internal sealed class JsonCodec<T> : Codec<T>
             if (property is { Set: null, AssociatedParameter: null, IsExtensionData: false } && !isFilled)
             {
                 property.ShouldSerialize = static (_, _) => false;
+                // The serializer still runs the getter, which could use up a sequence before that is written.
+                property.Order = int.MaxValue;
             }
         }
     }
 
-    /// <summary>Finds what is written but not read, such as a property without a public setter.</summary>
-    /// <remarks>A stored answer may come from an earlier build with fewer properties, or from a process with other hash codes.</remarks>
-    private T DecodeAndVerify(ReadOnlySpan<byte> bytes, bool isStored)
-    {
-        T value = Decode(bytes);
-        byte[] again = Encoded(value);
-        if (bytes.SequenceEqual(again))
-        {
-            return value;
-        }
-        (JsonElement written, JsonElement read) = (JsonElement.Parse(bytes), JsonElement.Parse(again));
-        string? path = Difference(written, read, isStored);
-        if (path is not null && isStored)
-        {
-            // Both sides are rewritten, so that their texts are escaped alike and sort alike.
-            JsonElement WithoutRemoved(JsonElement json) => JsonElement.Parse(RemovedValues.Strip(json, type));
-            path = Difference(WithoutRemoved(written), WithoutRemoved(read), isStored);
-        }
-        return path is null
-            ? value
-            : throw new JsonException(
-                $"${path} of a {typeof(T).Name} does not come back from JSON as it was written. "
-                + (isStored ? "If this build has removed that field, list it in [RemovedFields] on its type. Otherwise it" : "It")
-                + " needs a public setter, a parameter of the constructor, or the attribute [JsonInclude].");
-    }
-
     /// <summary>Returns the path of the first difference. The order of fields is ignored.</summary>
-    private string? Difference(JsonElement written, JsonElement read, bool isStored)
+    private string? Difference(JsonElement written, JsonElement read)
     {
         if (JsonElement.DeepEquals(written, read))
         {
@@ -175,19 +177,19 @@ internal sealed class JsonCodec<T> : Codec<T>
         {
             foreach (JsonProperty field in written.EnumerateObject())
             {
-                if ((read.TryGetProperty(field.Name, out JsonElement kept) ? Difference(field.Value, kept, isStored) : "") is string rest)
+                if ((read.TryGetProperty(field.Name, out JsonElement kept) ? Difference(field.Value, kept) : "") is string rest)
                 {
                     return $".{field.Name}{rest}";
                 }
             }
-            return isStored ? null : "";
+            return null;
         }
-        if (!isStored || written.ValueKind != JsonValueKind.Array || read.ValueKind != JsonValueKind.Array || written.GetArrayLength() != read.GetArrayLength())
+        if (written.ValueKind != JsonValueKind.Array || read.ValueKind != JsonValueKind.Array || written.GetArrayLength() != read.GetArrayLength())
         {
             return "";
         }
         bool AreSame(IEnumerable<JsonElement> some, IEnumerable<JsonElement> others) =>
-            some.Zip(others).All(pair => Difference(pair.First, pair.Second, isStored) is null);
+            some.Zip(others).All(pair => Difference(pair.First, pair.Second) is null);
         static IEnumerable<JsonElement> Sorted(JsonElement list) => list.EnumerateArray().OrderBy(item => item.GetRawText(), StringComparer.Ordinal);
         return AreSame(written.EnumerateArray(), read.EnumerateArray()) || (!hasStack && AreSame(Sorted(written), Sorted(read))) ? null : "";
     }

@@ -9,15 +9,14 @@ namespace Rsl;
 
 internal sealed class BytesCodec : Codec<byte[]>
 {
+    internal override bool IsExact => true;
+
     public override void Encode(byte[] value, IBufferWriter<byte> into) =>
         into.Write(value ?? throw new ArgumentNullException(nameof(value), "A byte array that may be null needs Codec.Optional."));
 
     public override byte[] Decode(ReadOnlySpan<byte> bytes) => bytes.ToArray();
 
     internal override byte[] DecodeOwned(byte[] bytes) => bytes;
-
-    // Any bytes can be decoded, so this skips the check and its copy.
-    internal override void EncodeCommand(byte[] command, ArrayBufferWriter<byte> into, bool wantsSeal) => Encode(command, into);
 }
 
 internal sealed class StringCodec : Codec<string?>
@@ -29,6 +28,8 @@ internal sealed class StringCodec : Codec<string?>
     /// The encoding of null, which valid UTF-8 never contains. It is needed because string? and string are the same type at run time.
     /// </summary>
     private static ReadOnlySpan<byte> Null => [0xFF];
+
+    internal override bool IsExact => true;
 
     public override void Encode(string? value, IBufferWriter<byte> into)
     {
@@ -50,6 +51,8 @@ internal sealed class NumberCodec<T> : Codec<T>
 {
     private const int Length = 8;
 
+    internal override bool IsExact => true;
+
     public override void Encode(T value, IBufferWriter<byte> into) => into.Advance(value.WriteLittleEndian(into.GetSpan(Length)));
 
     public override T Decode(ReadOnlySpan<byte> bytes) =>
@@ -60,6 +63,8 @@ internal sealed class NumberCodec<T> : Codec<T>
 
 internal sealed class NothingCodec : Codec<ValueTuple>
 {
+    internal override bool IsExact => true;
+
     public override void Encode(ValueTuple value, IBufferWriter<byte> into)
     {
     }
@@ -69,6 +74,13 @@ internal sealed class NothingCodec : Codec<ValueTuple>
 
 internal sealed class OptionalCodec<TOptional, T>(Codec<T> inner, Func<TOptional, T> unwrap, Func<T, TOptional> wrap) : Codec<TOptional>
 {
+    public override IEqualityComparer<TOptional>? Comparer => inner.Comparer is { } own
+        ? EqualityComparer<TOptional>.Create((one, other) =>
+            one is null || other is null ? one is null && other is null : own.Equals(unwrap(one), unwrap(other)))
+        : null;
+
+    internal override bool IsExact => inner.IsExact;
+
     internal override JsonTypeInfo? Contract => inner.Contract;
 
     public override void Encode(TOptional value, IBufferWriter<byte> into)

@@ -39,7 +39,7 @@ internal static class RemovedValues
             writer.WriteStartArray();
             foreach (JsonElement item in json.EnumerateArray())
             {
-                Write(item, contract.ElementType ?? ValueList.ItemOf(contract.Type), options, writer);
+                Write(item, contract.ElementType, options, writer);
             }
             writer.WriteEndArray();
         }
@@ -71,7 +71,7 @@ internal static class RemovedValues
     {
         try
         {
-            return type is not null && options.TryGetTypeInfo(Nullable.GetUnderlyingType(type) ?? type, out JsonTypeInfo? contract) ? contract : null;
+            return type is not null && options.TryGetTypeInfo(Contracts.StandIn(type), out JsonTypeInfo? contract) ? contract : null;
         }
         catch (Exception error) when (error is InvalidOperationException or NotSupportedException)
         {

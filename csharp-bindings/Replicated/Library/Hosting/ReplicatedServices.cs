@@ -84,7 +84,9 @@ public static class ReplicatedServices
             (settings.LoggerFactory, settings.MeterFactory) = (provider.GetService<ILoggerFactory>(), provider.GetService<IMeterFactory>());
             IHostApplicationLifetime? lifetime = provider.GetService<IHostApplicationLifetime>();
             // The variable overrides the configuration, as it does in the library, which also reports wrong values.
-            string? variable = ParseSwitch(settings["IgnoreEnvironment"]) is true ? null : Environment.GetEnvironmentVariable("RSL_STOP_HOST");
+            bool ignoresEnvironment = ParseSwitch(settings["IgnoreEnvironment"]) is true
+                || ParseSwitch(Environment.GetEnvironmentVariable("RSL_IGNORE_ENVIRONMENT")) is true;
+            string? variable = ignoresEnvironment ? null : Environment.GetEnvironmentVariable("RSL_STOP_HOST");
             bool stopsHost = ParseSwitch(variable) ?? ParseSwitch(settings["StopHost"]) ?? false;
             IHostApplicationLifetime? host = stopsHost ? lifetime : null;
             if (host is not null)

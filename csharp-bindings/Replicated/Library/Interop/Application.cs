@@ -36,6 +36,9 @@ internal sealed partial class Application
 
     internal Exception? CreationFailure { get; set; }
 
+    /// <summary>Explains the end of the member to calls that fail after it. It has no data of a command, because clients may see it.</summary>
+    internal string EndHint { get; set; } = "";
+
     internal bool HasLogger => logger is not null;
 
     internal int LowestLevel => logger is null ? 0 : 1 + Levels.SkipLast(1).TakeWhile(level => !logger.IsEnabled(level)).Count();
@@ -68,10 +71,8 @@ internal sealed partial class Application
 
     internal object Create(string store)
     {
-        if (Binding.Omitted is [_, ..] omitted)
-        {
-            throw new NotSupportedException($"{string.Join(' ', omitted)} {Omissions.Advice}");
-        }
+        bool isFirst = !Interlocked.Exchange(ref hasWarned, true);
+        CheckCodecs(isFirst);
         object state = create(store) ?? throw new InvalidOperationException("The factory has returned null.");
         if (!CreatedStates.TryAdd(state, null))
         {
@@ -83,18 +84,18 @@ internal sealed partial class Application
         {
             throw new InvalidOperationException($"The factory has returned an {missed.Name}, which {State.Name} is not.");
         }
-        CheckHelpers(state);
+        CheckHelpers(state, isFirst);
         return state;
     }
 
     /// <summary>Tells the library that a callback has thrown, and returns what that callback should return. It never throws.</summary>
-    internal int Fail(string what, Exception cause)
+    internal int Fail(string what, Exception cause, string hint = "")
     {
         string text = $"{what} has thrown {cause.GetType()}";
         try
         {
             // The property Message is the service's code too, and may throw.
-            text = $"{text}: {cause.Message.Replace('\0', ' ')}";
+            text = $"{text}: {cause.Message.Replace('\0', ' ')}{hint}";
         }
         catch (Exception)
         {
@@ -140,10 +141,25 @@ internal sealed partial class Application
         }
     }
 
-    /// <summary>A state may derive from a helper, or keep one in a field.</summary>
-    private void CheckHelpers(object state)
+    private void CheckCodecs(bool isFirst)
     {
-        bool isFirst = !Interlocked.Exchange(ref hasWarned, true);
+        if (Binding.Readabilities.Select(one => one.Refusal).OfType<string>().Distinct().ToArray() is [_, ..] refusals)
+        {
+            throw new NotSupportedException($"Every write would fail. {string.Join(' ', refusals)}");
+        }
+        foreach (string warning in isFirst ? Binding.Readabilities.SelectMany(one => one.Warnings).Distinct() : [])
+        {
+            Log(LogLevel.Warning, $"A write fails if its command or its answer has this part. {warning}", null);
+        }
+        if (isFirst && Binding.RefusalOfRepeats is string why)
+        {
+            Log(LogLevel.Warning, $"A repeat of a write with a key or a number fails with AnswerLost. {why}", null);
+        }
+    }
+
+    /// <summary>A state may derive from a helper, or keep one in a field.</summary>
+    private void CheckHelpers(object state, bool isFirst)
+    {
         IEnumerable<object?> inFields = Saving.Shape.FieldsOf(State)
             .Where(one => one.Field.FieldType.IsAssignableTo(typeof(IStateHelper)))
             .Select(one => one.Field.GetValue(state));

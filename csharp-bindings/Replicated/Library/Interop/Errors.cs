@@ -35,6 +35,7 @@ internal static unsafe class Errors
     internal static ReplicatedException Of(in Native.Outcome outcome, bool isWrite, Application? application = null)
     {
         (string why, bool isNotExecuted) = (Marshalling.Text(outcome.Text), outcome.IsNotExecuted != 0);
+        why += (Failure)outcome.Code == Failure.Stopped ? application?.EndHint : "";
         return new((Failure)outcome.Code, isNotExecuted, isWrite ? WithAdvice(why, isNotExecuted) : why, application?.CauseOf(why))
         {
             Leader = *outcome.Leader == 0 ? null : Marshalling.Text(outcome.Leader),

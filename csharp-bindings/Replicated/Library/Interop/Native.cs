@@ -9,7 +9,7 @@ namespace Rsl.Interop;
 
 internal static unsafe partial class Native
 {
-    internal const uint AbiMajor = 1, AbiMinor = 22;
+    internal const uint AbiMajor = 1, AbiMinor = 23;
     internal const ulong StatesMayShare = 1, StatesSeparate = 2;
     internal const int Stale = 1, ArgumentError = -1, StateError = -2, ReentrantError = -3, ConfigError = -6, CallbackError = -13;
     internal const uint WriteOnce = 1, WriteAtLeader = 2, WriteKey = 4, WriteRequest = 8;
@@ -72,7 +72,7 @@ internal static unsafe partial class Native
     internal static partial void rsl_cancel_wait(ulong wait);
 
     [LibraryImport(Library)]
-    internal static partial int rsl_replica_get_members(ReplicaHandle replica, delegate* unmanaged<nint, Member*, void> take, nint ctx);
+    internal static partial int rsl_replica_get_member_details(ReplicaHandle replica, delegate* unmanaged<nint, MemberDetails*, void> take, nint ctx);
 
     [LibraryImport(Library)]
     internal static partial int rsl_replica_get_health(ReplicaHandle replica, delegate* unmanaged<nint, int, byte*, void> take, nint ctx);
@@ -131,6 +131,9 @@ internal static unsafe partial class Native
 
     [LibraryImport(Library, StringMarshalling = Utf8)]
     internal static partial int rsl_replica_transfer_leadership(ReplicaHandle replica, string? id, nint done, nint ctx);
+
+    [LibraryImport(Library)]
+    internal static partial int rsl_replica_finish_upgrade(ReplicaHandle replica, uint timeoutMs, nint done, nint ctx);
 
     [LibraryImport(Library)]
     internal static partial int rsl_replica_checkpoint(ReplicaHandle replica, nint done, nint ctx);
@@ -267,8 +270,10 @@ internal static unsafe partial class Native
     }
 
     [StructLayout(LayoutKind.Sequential)]
-    internal struct Member
+    internal struct MemberDetails
     {
+        internal uint Size;
+        internal int IsWitness;
         internal byte* Id;
         internal byte* ClientAddress;
         internal int IsVoting;

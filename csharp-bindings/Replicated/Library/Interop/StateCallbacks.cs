@@ -138,7 +138,8 @@ internal static unsafe class StateCallbacks
         }
         catch (UnreadableCommandException error)
         {
-            return application.Fail($"{UnreadableCommandException.Words}: its codec", error.InnerException!);
+            application.EndHint = error.Hint;
+            return application.Fail($"{UnreadableCommandException.Words}: its codec", error.InnerException!, error.Hint);
         }
         catch (Exception error)
         {

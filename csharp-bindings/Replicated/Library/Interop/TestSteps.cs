@@ -70,8 +70,14 @@ internal sealed unsafe class TestSteps
                 return Native.rsl_test_set_write(handle, in write, Call.DoneCallback, context);
             }
         }
-        Call<TAnswer> call = new(Application, (in outcome) => binding.DecodeAnswer(Bytes(outcome.Answer, outcome.AnswerLength)));
-        return Run(() => call.Start(Begin, CancellationToken.None)).Unwrap();
+        return Run(() =>
+        {
+            AnswerCheck<TAnswer>.Ticket? ticket = binding.Answers.Await(buffer.WrittenSpan);
+            Call<TAnswer> call = new(Application, (in outcome) => binding.DecodeAnswer(Bytes(outcome.Answer, outcome.AnswerLength), ticket));
+            Task<TAnswer> answer = call.Start(Begin, CancellationToken.None);
+            _ = answer.ContinueWith(_ => binding.Answers.Release(ticket), TaskScheduler.Default);
+            return answer;
+        }).Unwrap();
     }
 
     internal Task SameStateAsync(Func<object, string> view) =>

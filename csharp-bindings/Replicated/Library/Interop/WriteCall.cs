@@ -17,6 +17,7 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
     private ManualResetValueTaskSourceCore<TAnswer> source = new() { RunContinuationsAsynchronously = true };
     private Replica? replica;
     private CancellationTokenRegistration registration;
+    private AnswerCheck<TAnswer>.Ticket? ticket;
 
     /// <summary>The timestamp of the start of the write. It is 0 unless the histogram of durations has a listener.</summary>
     private long startTimestamp;
@@ -77,11 +78,11 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
         {
             if (outcome.Code == 0)
             {
-                answer = replica!.Typed<TCommand, TAnswer>().DecodeAnswer(Marshalling.Bytes(outcome.Answer, outcome.AnswerLength));
+                answer = replica!.Typed<TCommand, TAnswer>().DecodeAnswer(Marshalling.Bytes(outcome.Answer, outcome.AnswerLength), ticket);
             }
             else
             {
-                failure = Errors.Of(in outcome, isWrite: true);
+                failure = Errors.Of(in outcome, isWrite: true, replica!.Application);
             }
         }
         catch (Exception error)
@@ -127,7 +128,9 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
             {
                 throw new WriteCanceledException(isNotExecuted: true, token);
             }
-            write.RequiredVersion = target.Typed<TCommand, TAnswer>().Encode(command, buffer);
+            Binding<TCommand, TAnswer> binding = target.Typed<TCommand, TAnswer>();
+            write.RequiredVersion = binding.Encode(command, buffer);
+            ticket = binding.Answers.Await(buffer.WrittenSpan);
             registration = token.UnsafeRegister(
                 static (call, token) => ((WriteCall<TCommand, TAnswer>)call!).Settle(default, new WriteCanceledException(false, token)), this);
             context = Marshalling.AllocContext(this);
@@ -157,6 +160,11 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
         // This waits for a cancellation that is under way, which must not reach the next use of the object.
         registration.Dispose();
         registration = default;
+        if (ticket is not null)
+        {
+            replica!.Typed<TCommand, TAnswer>().Answers.Release(ticket);
+            ticket = null;
+        }
         replica!.Meters?.CountWrite(startTimestamp, failure);
         Settle(answer, failure);
         Release();

@@ -31,7 +31,13 @@ internal sealed record IgnoredDefault(string Name, string Cure, (Type, string)? 
 
 internal static class CommandCheck
 {
-    internal static List<IgnoredDefault> IgnoredDefaults(JsonTypeInfo command) => [.. Contracts.Within(command, Contracts.IsRead).SelectMany(OfFields)];
+    private const string OfContext =
+        "A JsonSerializerContext ignores the initializer of an init-only property, so make that a parameter with a default value";
+
+    private const string OfConstructor =
+        "Give the constructor with that default [JsonConstructor], which is [method: JsonConstructor] before a positional record";
+
+    internal static List<IgnoredDefault> IgnoredDefaults(JsonTypeInfo command) => [.. Contracts.Within(command).SelectMany(OfFields)];
 
     private static IEnumerable<IgnoredDefault> OfFields(JsonTypeInfo contract)
     {
@@ -42,7 +48,7 @@ internal static class CommandCheck
         StatedValues stated = new(shape, isData: false);
         foreach (Field field in shape.Fields)
         {
-            if (Cure(contract, stated, field) is string cure)
+            if (Cure(contract, shape, stated, field) is string cure)
             {
                 yield return new(
                     $"{TypeCheck.NameOf(shape.Type)}.{Shape.NameOf(field.Info)}",
@@ -76,7 +82,7 @@ internal static class CommandCheck
             && !(canBeNull && omitsNull) && !(property.Set is null && omitsReadOnly);
     }
 
-    private static string? Cure(JsonTypeInfo contract, StatedValues stated, Field field)
+    private static string? Cure(JsonTypeInfo contract, ObjectShape shape, StatedValues stated, Field field)
     {
         JsonPropertyInfo? property = PropertyOf(contract, field);
         JsonParameterInfo? parameter = property?.AssociatedParameter;
@@ -85,21 +91,34 @@ internal static class CommandCheck
         {
             return null;
         }
+        if (stated.IsConstructed(field))
+        {
+            bool isReset = parameter is { IsMemberInitializer: true };
+            bool isBypassed = contract.Type.IsValueType && !stated.IsPrimary(contract.ConstructorAttributeProvider);
+            return property is null || !(isReset || isBypassed) || !IsEverInitialized(shape, field) ? null : isReset ? OfContext : OfConstructor;
+        }
         if (stated.RunsInitializers)
         {
             // The serializer runs them too, but generated code then assigns each init-only property.
-            return parameter is not { IsMemberInitializer: true } || Gives(WithDefault(contract, field, parameter)) ? null
-                : "A JsonSerializerContext ignores the initializer of an init-only property, so make that a parameter with a default value";
+            return parameter is not { IsMemberInitializer: true } || Gives(WithDefault(contract, field, parameter)) ? null : OfContext;
         }
         return !stated.HasDefault(field) || Gives(parameter is null ? contract.CreateObject?.Invoke() : WithDefault(contract, field, parameter)) ? null
-            : "Give the constructor with that default [JsonConstructor], which is [method: JsonConstructor] before a positional record";
+            : OfConstructor;
+    }
+
+    /// <summary>The value may depend on the parameters, so this tries the constructor with two sets of arguments.</summary>
+    private static bool IsEverInitialized(ObjectShape shape, Field field)
+    {
+        object? zero = field.Info.GetValue(RuntimeHelpers.GetUninitializedObject(shape.Type));
+        return Enumerable.Range(0, 2).Any(sample => !Equals(field.Info.GetValue(shape.Constructor.Sample(sample)), zero));
     }
 
     private static JsonPropertyInfo? PropertyOf(JsonTypeInfo contract, Field field)
     {
-        JsonPropertyInfo? Find(StringComparison comparison) => contract.Properties.FirstOrDefault(one =>
-            string.Equals((one.AttributeProvider as MemberInfo)?.Name, Shape.NameOf(field.Info), comparison));
-        return Find(StringComparison.Ordinal) ?? Find(StringComparison.OrdinalIgnoreCase);
+        JsonPropertyInfo? Find(string name, StringComparison comparison) =>
+            contract.Properties.FirstOrDefault(one => string.Equals((one.AttributeProvider as MemberInfo)?.Name, name, comparison));
+        string own = Shape.NameOf(field.Info);
+        return Find(own, StringComparison.Ordinal) ?? Find(own.TrimStart('_'), StringComparison.OrdinalIgnoreCase);
     }
 
     /// <summary>Makes an object whose field has what the serializer passes for the parameter.</summary>

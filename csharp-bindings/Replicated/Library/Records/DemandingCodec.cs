@@ -15,13 +15,7 @@ internal sealed class DemandingCodec<T>(Codec<T> inner, List<IgnoredDefault> fie
 
     public override T Decode(ReadOnlySpan<byte> bytes) => Read(bytes, checksSeal: false);
 
-    internal override void EncodeCommand(T command, ArrayBufferWriter<byte> into, bool wantsSeal)
-    {
-        int start = into.WrittenCount;
-        inner.EncodeCommand(command, into, wantsSeal);
-        // A converter of the service may leave out what the contract would write. That must not end every member.
-        Decode(into.WrittenSpan[start..]);
-    }
+    internal override void EncodeCommand(T command, ArrayBufferWriter<byte> into, bool wantsSeal) => inner.EncodeCommand(command, into, wantsSeal);
 
     internal override T DecodeCommand(ReadOnlySpan<byte> bytes) => Read(bytes, checksSeal: true);
 

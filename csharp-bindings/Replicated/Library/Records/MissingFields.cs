@@ -13,10 +13,10 @@ internal sealed class MissingFields(RecordJson json, object? initial)
         ? data.Fields.ToDictionary(one => one, one => Contents(initial, one))
         : [];
 
-    /// <summary>The loaded object has the stated value in the missing field.</summary>
-    internal void Check(ObjectShape shape, object loaded, Field field)
+    /// <summary>Gives a field that the checkpoint lacks its value. All other fields are loaded, or have their stated defaults.</summary>
+    internal void Complete(ObjectShape shape, object loaded, Field field)
     {
-        if (json.StatedBy(shape).Flaw(loaded, field) is string flaw)
+        if (json.StatedBy(shape).Complete(loaded, field) is string flaw)
         {
             throw Refusal(shape, field, flaw);
         }
@@ -37,12 +37,12 @@ internal sealed class MissingFields(RecordJson json, object? initial)
         }
         foreach (Field field in missing)
         {
-            if (field.MayBeLeftOut && !Equals(field.Info.GetValue(stated), field.Info.GetValue(RuntimeHelpers.GetUninitializedObject(shape.Type))))
+            Complete(shape, loaded, field);
+            if (field.MayBeLeftOut && !Equals(field.Info.GetValue(loaded), field.Info.GetValue(RuntimeHelpers.GetUninitializedObject(shape.Type))))
             {
                 throw Refusal(shape, field, "a JsonState may have left it out as zero or null. "
                     + "Make that its default value. If the field is new, remove its [JsonIgnore]");
             }
-            Check(shape, loaded, field);
         }
     }
 

@@ -39,7 +39,11 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
             TypeInfoResolver = this,
             NumberHandling = JsonNumberHandling.AllowNamedFloatingPointLiterals,
             MaxDepth = 256,
-            Converters = { new JsonStringEnumConverter(), new ExactStrings(), new ExactChars(), new ExactDecimals(), new ExactTimes() },
+            Converters =
+            {
+                new JsonStringEnumConverter(), new ExactStrings(), new ExactChars(), new ExactDecimals(), new ExactTimes(),
+                new ValueMapConverter { AlwaysWritesPairs = true },
+            },
         };
         strict.MakeReadOnly();
     }
@@ -192,7 +196,7 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
             {
                 if (!wasRead[at])
                 {
-                    missing!.Check(shape, loaded, shape.Fields[at]);
+                    missing!.Complete(shape, loaded, shape.Fields[at]);
                 }
             }
         };

@@ -4,6 +4,7 @@
 // copies. Only the data itself and its collections change, and ObjectCheck looks at those.
 
 using System.Collections;
+using System.Collections.Immutable;
 using System.Reflection;
 using System.Runtime.CompilerServices;
 using System.Text.Json.Serialization;
@@ -63,7 +64,9 @@ internal sealed class TypeCheck
 
     internal static string NameOf(Type type) => type.Name.Split('`')[0];
 
-    private static bool IsValue(Type type)
+    internal static bool IsScalar(Type type) => type.IsEnum || Scalars.Contains(type);
+
+    internal static bool IsValue(Type type)
     {
         TypeCheck check = new();
         check.Value("", type);
@@ -72,6 +75,11 @@ internal sealed class TypeCheck
 
     /// <summary>The compiler demands this method of each record class and record struct.</summary>
     private static bool IsRecord(Type type) => type.GetMember("PrintMembers", Shape.Declared).Length > 0;
+
+    /// <summary>A base class may do the comparing, as a ValueObject of a domain model does.</summary>
+    private static bool HasOwnEquality(Type type) =>
+        new[] { type.GetMethod(nameof(Equals), [typeof(object)]), type.GetMethod(nameof(GetHashCode), []) }
+            .All(method => method is { IsVirtual: true } && method.GetBaseDefinition().DeclaringType == typeof(object) && !Shape.IsOfPlatform(method.DeclaringType!));
 
     private static bool IsEnumerable(Type type) => type.IsAssignableTo(typeof(IEnumerable));
 
@@ -113,23 +121,24 @@ internal sealed class TypeCheck
 
     private void Value(string path, Type type)
     {
-        if (type.IsEnum || Scalars.Contains(type))
+        if (IsScalar(type) || type == typeof(ValueBytes))
         {
             return;
         }
         bool isTuple = type.IsValueType && ObjectShape.IsTuple(type);
-        if (isTuple || Nullable.GetUnderlyingType(type) is not null || ValueList.ItemOf(type) is not null)
+        if (isTuple || Nullable.GetUnderlyingType(type) is not null || ValueList.ItemOf(type) is not null || ValueMap.Is(type))
         {
             Items(path, type);
         }
         else if (type == typeof(byte[]) || type == typeof(Memory<byte>) || type == typeof(ReadOnlyMemory<byte>))
         {
-            Refuse(path, "holds bytes that can be shared and changed. Use a string with their Base64");
+            Refuse(path, "holds bytes that can be shared and changed. Use ValueBytes");
         }
         else if (IsEnumerable(type))
         {
-            Refuse(path, $"holds the collection {NameOf(type)}, which is no value. Use a ValueList, "
-                + "or a get-only List, HashSet or Dictionary in the data itself, whose key may be a record");
+            string why = type.Namespace == typeof(ImmutableList).Namespace ? ", because its equality and its order can differ between members" : "";
+            Refuse(path, $"holds the collection {NameOf(type)}, which is no value{why}. Use a ValueList, a ValueMap or ValueBytes, "
+                + "or a get-only List, HashSet or Dictionary in the data itself");
             Items(path, type);
         }
         else if (Shape.IsOfPlatform(type) || type.IsInterface || type.IsPointer)
@@ -148,9 +157,10 @@ internal sealed class TypeCheck
 
     private void Record(string path, Type type)
     {
-        if (!IsRecord(type) || !(type.IsSealed || type.IsAbstract))
+        if (!type.IsAbstract && (!type.IsSealed || !(IsRecord(type) || HasOwnEquality(type)) || Comparing.SpanRules.IsBuffer(type)))
         {
-            Refuse(path, $"holds the type {NameOf(type)}. Make that a sealed record, a record struct or an enum");
+            Refuse(path, $"holds the type {NameOf(type)}. Make that a sealed record, a record struct, an enum, "
+                + "or a sealed immutable class that overrides Equals and GetHashCode");
         }
         if (!seen.Add(type))
         {
@@ -226,7 +236,9 @@ internal sealed class TypeCheck
             // An assignment copies a struct, so two places never share its changes.
             if (!isOfData && !field.IsInitOnly && !field.DeclaringType!.IsValueType)
             {
-                Refuse(path, "can change in place. Make it init-only or readonly, and change its record by `with`");
+                Refuse(path, field.Name.EndsWith(">P", StringComparison.Ordinal)
+                    ? "can change in place, like every parameter of a primary constructor. Let it only initialize a readonly field"
+                    : "can change in place. Make it init-only or readonly, and replace its object to change it, as `with` does");
             }
             Value(path, field.FieldType);
         }

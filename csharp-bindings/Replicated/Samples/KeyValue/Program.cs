@@ -1,4 +1,5 @@
 // A replicated key-value service over HTTP. Every member takes writes and reads, and streams the changes.
+// Before the first start of a set, run `rsl init data/1 data/2 data/3` once.
 
 using System.Net.ServerSentEvents;
 using System.Runtime.CompilerServices;

@@ -108,7 +108,10 @@ pub async fn start<A: Measured>(
         let members = (1..=NODES).map(|id| member(id, set)).collect::<Result<Vec<_>, _>>()?;
         let (own, journal) = (dir.join(format!("set-{set}")), dir.join(format!("journal-{id}")));
         let settings = match id {
-            ..=NODES => Settings::new(own, &id.to_string(), &members)?,
+            ..=NODES => {
+                crate::rsl_peer::mark(&own.join(id.to_string()))?;
+                Settings::new(own, &id.to_string(), &members)?
+            }
             _ => Settings::joining(own, member(id, set)?),
         };
         let tls = if who == Library::RslTls { tls(dir)? } else { Tls::plain() };

@@ -87,6 +87,7 @@ fn start(id: u64, who: Library, dir: &Path, acknowledged: Sender<usize>) -> Resu
         let legacy = Setup::new(config, ProtocolVersion::V6, own).accept_all_messages(true);
         if who == Library::RslV6Fast { legacy.with_fast_defaults() } else { legacy }
     } else {
+        mark(&dir.join(id.to_string()))?;
         let config = ConfigBuilder::for_new_service(dir).build().map_err(|error| error.to_string())?;
         Setup::for_new_service(config, own)
     };
@@ -94,6 +95,14 @@ fn start(id: u64, who: Library, dir: &Path, acknowledged: Sender<usize>) -> Resu
     // Only node 1 may become primary, because the client is in its process.
     let machine = Counter { leads: id == 1, own: AtomicUsize::new(0), acknowledged };
     Replica::start(setup, Arc::new(machine)).map_err(|error| error.to_string())
+}
+
+/// Does the work of `rsl init`, unless the member is being restarted.
+pub fn mark(member_directory: &Path) -> Result<(), String> {
+    match rsl_core::replica::init_directory(member_directory) {
+        Ok(()) | Err(rsl_core::replica::InitError::HasHistory) => Ok(()),
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 /// Runs a node without a client until its standard input is closed.

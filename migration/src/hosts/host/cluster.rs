@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use rsl_core::replica::{InitError, init_directory, write_spare_secret};
 use serde_json::Value;
 
 use super::{Control, Host, HostError, HostSettings, Template, Watch, private};
 
 /// The hosts of one replica set. Dropping the cluster kills them all.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Cluster {
     hosts: Vec<Host>,
     /// A control connection per host, opened when first used.
@@ -27,6 +28,33 @@ pub fn office(status: &Value) -> Option<(u64, usize, String)> {
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
+    /// Starts the hosts of a set that has not run yet. A new service gets what its operator would give it:
+    /// the marks of `rsl init`, and a secret if the system does not tell which user calls.
+    pub fn found(
+        template: &Template,
+        mut all: Vec<HostSettings>,
+        ready_timeout: Duration,
+    ) -> Result<Self, String> {
+        let Some(log_dir) = all.first().map(|host| host.log_dir.clone()) else { return Ok(Self::default()) };
+        let secret =
+            write_spare_secret(&log_dir).map_err(|error| format!("{}: {error}", log_dir.display()))?;
+        for (index, host) in all.iter_mut().enumerate() {
+            let has =
+                |option| template.of(index).has_argument(option) || host.extra.iter().any(|x| x == option);
+            if !has("--new-service") {
+                continue;
+            }
+            match init_directory(&host.dir) {
+                Ok(()) | Err(InitError::HasHistory) => {}
+                Err(error) => return Err(format!("{}: {error}", host.dir.display())),
+            }
+            if let Some(secret) = secret.as_ref().filter(|_| !has("--ssl-thumbs") && !has("--secret-file")) {
+                host.extra.extend(["--secret-file".to_owned(), secret.display().to_string()]);
+            }
+        }
+        Self::start(template, all, ready_timeout).map_err(|error| error.to_string())
+    }
+
     /// Starts all hosts and waits until each has printed READY.
     pub fn start(
         template: &Template,

@@ -137,6 +137,10 @@ impl Template {
         self.arguments.iter().any(|argument| placeholders(argument).any(|name| name == placeholder))
     }
 
+    pub(super) fn has_argument(&self, wanted: &str) -> bool {
+        self.arguments.iter().any(|argument| argument == wanted)
+    }
+
     /// The program to start.
     pub fn program(&self) -> &OsString {
         &self.program

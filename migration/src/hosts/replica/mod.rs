@@ -36,7 +36,6 @@ use rsl_core::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_tool::common::text_input::values::{duration, listen_address};
 use rsl_tool::common::tls::TlsArgs;
 use rsl_tool::common::{output, signals, text_input};
-use tracing_subscriber::EnvFilter;
 
 use crate::hosts::host::{Dialect, HostError, Member, MemberList};
 use commands::Commands;
@@ -197,6 +196,7 @@ impl Args {
     }
 
     fn run_core(mut self, name: &str, start: Start) -> ExitCode {
+        output::limit_waits();
         self.trim_id();
         if let Err(why) = self.tls.apply() {
             output::print_error(format_args!("{name}: {why}"));
@@ -345,30 +345,13 @@ impl Args {
     /// Sets up logging. With `--trace`, all entries down to debug level go to that file. Otherwise
     /// they go to standard error, filtered by RSL_LOG (default: warn).
     fn trace(&self) -> io::Result<log::Writer> {
+        let Some(path) = &self.trace else { return rsl_tool::common::log::to_stderr(tracing::Level::WARN) };
+        let writer = log::Writer::start(OpenOptions::new().create(true).append(true).open(path)?)?;
         // The subscriber would report its own errors with `eprintln!`, which panics if standard
         // error is closed.
         let subscriber = tracing_subscriber::fmt().with_ansi(false).log_internal_errors(false);
-        let (writer, installed) = match &self.trace {
-            Some(path) => {
-                let file = OpenOptions::new().create(true).append(true).open(path)?;
-                let writer = log::Writer::start(file)?;
-                let subscriber = subscriber.with_max_level(tracing::Level::DEBUG).with_writer(writer.clone());
-                (writer, tracing::subscriber::set_global_default(subscriber.finish()))
-            }
-            None => {
-                let writer = log::Writer::start(io::stderr())?;
-                let filter = EnvFilter::builder().with_default_directive(tracing::Level::WARN.into());
-                let wanted = std::env::var("RSL_LOG").unwrap_or_default();
-                let filter =
-                    filter.parse(log_targets(text_input::unquoted(&wanted))).unwrap_or_else(|error| {
-                        output::print_error(format_args!("RSL_LOG is {wanted:?}: {error}; using warn"));
-                        filter.parse_lossy("")
-                    });
-                let subscriber = subscriber.with_env_filter(filter).with_writer(writer.clone());
-                (writer, tracing::subscriber::set_global_default(subscriber.finish()))
-            }
-        };
-        installed.map_err(io::Error::other)?;
+        let subscriber = subscriber.with_max_level(tracing::Level::DEBUG).with_writer(writer.clone());
+        tracing::subscriber::set_global_default(subscriber.finish()).map_err(io::Error::other)?;
         Ok(writer)
     }
 }
@@ -385,18 +368,6 @@ fn unload_on_signal() -> Result<Sender<Replica>, String> {
         Err(RecvTimeoutError::Disconnected) => {}
     })?;
     Ok(sender)
-}
-
-/// Lets a filter name the modules of the nested crates by their public paths, such as `rsl_core::net`.
-fn log_targets(filter: &str) -> String {
-    let mut filter = filter.to_owned();
-    for module in ["engine", "format", "types", "wire"] {
-        filter = filter.replace(&format!("rsl_core::{module}"), &format!("rsl_core_protocol::{module}"));
-    }
-    for module in ["net", "storage"] {
-        filter = filter.replace(&format!("rsl_core::{module}"), &format!("rsl_core_{module}"));
-    }
-    filter
 }
 
 /// Exit code 0 asks for a restart, as legacy does [DEC-3].

@@ -69,7 +69,7 @@ pub(crate) fn run(
     }
     let run_id = std::hash::RandomState::new().build_hasher().finish();
     let mut demo = Demo {
-        cluster: Cluster::start(template, all, READY_TIMEOUT).map_err(text)?,
+        cluster: Cluster::found(template, all, READY_TIMEOUT)?,
         member_count: start.members.len(),
         load: Load::new(run_id, plan.size),
         plan,

@@ -72,9 +72,10 @@ pub(super) fn examine(
     earlier: &[Directory],
 ) -> Result<(Directory, Votes), String> {
     let failed = |error: std::io::Error| format!("{}: {error}", path.display());
+    let restart = Restart::of(&WorkingDir::open(path).map_err(failed)?, &Members::Assumed).map_err(failed)?;
+    // The votes are read second. A running replica may replace a vote until its decree is decided.
     let mut votes = Votes::default();
     let (_, damage) = survey(path, &mut votes).map_err(failed)?;
-    let restart = Restart::of(&WorkingDir::open(path).map_err(failed)?, &Members::Assumed).map_err(failed)?;
 
     let mut problems = Vec::new();
     let mut lasting_damage = Vec::new();

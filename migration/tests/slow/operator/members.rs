@@ -25,20 +25,26 @@ fn a_member_is_demoted_and_another_one_moves() {
 
     let (place, leases) = ((primary + 1) % 3, ports::lease(2).unwrap());
     let moved = Member::on_loopback(&moving.id, leases[0].first());
-    assert_has(&member("move", &moved.to_string()).unwrap_err(), "does not answer at its learn port");
+    let why = rsl(&["member", "move", &named, &moved.to_string(), "--timeout=8s"]).unwrap_err();
+    assert_has(&why, "does not answer at its learn port");
     // The primary refuses too, although the others are a majority: the tool may reach what the primary does
     // not.
-    let request = Request::Change { edit: Edit::Move(moved.node().unwrap()), force: false };
-    let why = until_ok(|| {
-        let leader = set.write();
-        let socket = set.path(&set.members[leader].id).join("admin.sock");
-        match admin::ask(Way::Socket(&socket), &request, ANSWER_TIMEOUT).unwrap().0 {
-            Answer::Failed(why) => Ok(why),
-            Answer::NotPrimary => Err("the primary has changed"),
-            other => panic!("{other:?}"),
-        }
-    });
+    let mut refusal_of = |request: Request| {
+        until_ok(|| {
+            let leader = set.write();
+            let socket = set.path(&set.members[leader].id).join("admin.sock");
+            match admin::ask(Way::Socket(&socket), &request, ANSWER_TIMEOUT).unwrap().0 {
+                Answer::Failed(why) => Ok(why),
+                Answer::NotPrimary | Answer::Waits(_) => Err("the primary has changed"),
+                other => panic!("{other:?}"),
+            }
+        })
+    };
+    let edit = Edit::Move(moved.node().unwrap());
+    let why = refusal_of(Request::Wish { edit: edit.clone(), is_repeated: false });
     assert_has(&why, &format!("member {} does not answer at its learn port", moved.id));
+    // A direct move would skip that check, so it needs force.
+    assert_has(&refusal_of(Request::Change { edit, force: false }), "does not know that request");
     let mut second = set.cluster.host(place).settings().clone();
     second.members[place] = moved.clone();
     let settings = HostSettings { member: moved.clone(), ..second };
@@ -422,6 +428,27 @@ fn a_member_that_was_never_heard_may_be_a_legacy_member() {
     add().unwrap();
 }
 
+/// [V7-56]
+#[test]
+fn a_change_waits_for_a_new_member_that_is_starting() {
+    let (set, port) = (Set::with(1, &["--admin", "socket"]), ports::lease(2).unwrap());
+    let place = set.path("102");
+    fs::create_dir(&place).unwrap();
+    let settings = HostSettings {
+        member: Member::on_loopback("102", port[0].first()),
+        dir: place.join("data"),
+        log_dir: place,
+        control_port: port[1].first(),
+        ..set.cluster.host(0).settings().clone()
+    };
+    let (named, list) = (set.path("101"), format!("101,{}", settings.member));
+    let change = std::thread::spawn(move || rsl(&["member", "set", text(&named), &list, "--timeout=2m"]));
+    set.logs(&["administration accepted"]);
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    let _host = Host::start(&ours(), settings).unwrap();
+    change.join().unwrap().unwrap();
+}
+
 /// A replica holds a blocked change for three heartbeats before it answers.
 #[test]
 fn the_timeout_ends_the_wait_for_the_answer_to_a_change() {
@@ -441,7 +468,7 @@ fn the_host_name_of_a_new_member_leaves_room_for_the_mark_of_a_non_voter() {
     let (set, port) = (Set::with(1, &["--admin", "socket"]), ports::lease(1).unwrap());
     for (length, why) in [(244, "does not answer"), (245, "longer than 244 bytes")] {
         let new = format!("104@127.0.0.1:{}/{}", port[0].first(), "a".repeat(length));
-        assert_has(&rsl(&["member", "add", text(&set.path("101")), &new]).unwrap_err(), why);
+        assert_has(&rsl(&["member", "add", text(&set.path("101")), &new, "--timeout=8s"]).unwrap_err(), why);
     }
 }
 

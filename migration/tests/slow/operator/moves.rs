@@ -56,10 +56,8 @@ fn members_without_tls_take_no_move_from_another_address_by_default() {
 /// [V7-66]
 #[test]
 fn members_that_listen_in_both_address_families_are_listed_in_one() {
-    let set = Set::start(2, |base, id| {
-        rsl_core::replica::init_directory(base.join(id)).unwrap();
-        ["--admin=socket", "--listen=::", "--trust-network"].map(str::to_owned).into()
-    });
+    let set =
+        Set::start(2, |_, _| ["--admin=socket", "--listen=::", "--trust-network"].map(str::to_owned).into());
     let moved = format!("102@[::1]:{}", set.members[1].address.port());
     let lease = ports::lease(1).unwrap();
     let new = format!("104@[::1]:{}", lease[0].first());

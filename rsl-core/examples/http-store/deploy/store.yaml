@@ -4,13 +4,14 @@
 #   kubectl create secret generic store --from-literal=secret="$(openssl rand -base64 32)"
 #   kubectl apply -f store.yaml
 #   kubectl wait --for=jsonpath='{.status.phase}'=Running pod/store-0 pod/store-1
-#   for pod in store-0 store-1; do kubectl exec $pod -- rsl init data/$pod; done    # a majority, which the third joins
+#   for pod in store-0 store-1; do kubectl exec $pod -- rsl init data --id $pod; done    # a majority, which the third joins
 #   kubectl exec store-0 -- rsl member list data/store-0
 #
 # Run `rsl init` by hand, and only when the set is new. If an init container ran it, lost volumes would become an empty set that
 # acknowledges writes.
 #
-# To update the pods, change this file, apply it, and run rollout.sh. Applying it alone restarts no pod.
+# To update the pods, change this file, apply it, and run rollout.sh. Applying it alone restarts no pod. If the new build has a higher
+# service version, end with `kubectl exec store-0 -- rsl finish-upgrade data/store-0`, after which the earlier one no longer starts.
 #
 # `replicas` does not change the members of the set: see docs/ADMINISTRATION.md.
 apiVersion: v1
@@ -106,6 +107,7 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/store}
+            # With a subPath, the pod would never see a replaced secret.
             - {name: secret, mountPath: /etc/store, readOnly: true}
       volumes:
         - name: secret

@@ -1,5 +1,5 @@
-//! A replicated key-value store over HTTP. Start `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`,
-//! then:
+//! A replicated key-value store over HTTP. Run `rsl init data/1 data/2 data/3` once. Start `cargo run -- 1`,
+//! `cargo run -- 2` and `cargo run -- 3`, then:
 //!
 //! ```sh
 //! curl -X PUT -d red localhost:8001/keys/colour    # every member takes writes
@@ -136,11 +136,12 @@ fn on_this_machine(id: &str) -> Result<(Vec<Member>, String), Box<dyn Error>> {
 
 /// One member on each of these hosts, given as `ID@HOST`. The id names the member's directory, so it has to
 /// last as long as the volume. Without one it is the first part of the host's name, which suits only names
-/// that outlive a container, like those of a StatefulSet.
+/// that outlive a container, like those of a StatefulSet. A witness is `ID@HOST/#witness`.
 fn on_hosts(hosts: &str) -> Result<(Vec<Member>, String), Box<dyn Error>> {
     let member = |entry: &str| {
+        let (entry, marks) = entry.split_at(entry.find('/').unwrap_or(entry.len()));
         let (id, host) = entry.split_once('@').unwrap_or((entry.split('.').next().unwrap_or(entry), entry));
-        Member::new(id, &format!("{host}:4100"))
+        Member::new(id, &format!("{host}:4100{marks}"))
     };
     Ok((hosts.split_whitespace().map(member).collect::<Result<_, _>>()?, "0.0.0.0:8000".to_owned()))
 }

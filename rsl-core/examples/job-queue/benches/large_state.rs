@@ -84,7 +84,7 @@ async fn serve(id: &str) -> StoreResult<()> {
         _ => Settings::new("log", id, &["1", "2", "3"].map(member))?,
     };
     let settings = settings.setup(move |setup| setup.checkpoint_rate(rate));
-    let queue = Replicated::start_on_disk(settings, Queue::open(id.as_ref())?).await?;
+    let queue = Replicated::start_on_disk(settings, Queue::open).await?;
     let mut orders = tokio::io::BufReader::new(tokio::io::stdin()).lines();
     while let Some(order) = orders.next_line().await? {
         let mut answer = String::new();
@@ -153,6 +153,9 @@ fn measure(mib: &str) {
     };
     let peaks = |set: &[Process]| format!("{:?} MiB", set.iter().map(Process::peak).collect::<Vec<_>>());
     let directory = tempfile::tempdir().unwrap();
+    for id in ["1", "2", "3"] {
+        rsl_core::replicated::init_directory(directory.path().join("log").join(id)).unwrap();
+    }
     let mut set: Vec<_> = (1..=3).map(|id| Process::start(directory.path(), id)).collect();
     set[0].ask("serve");
     set[0].ask("lead");

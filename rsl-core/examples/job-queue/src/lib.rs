@@ -40,7 +40,6 @@ pub struct Queue(Database);
 
 impl Queue {
     pub fn open(directory: &Path) -> StoreResult<Queue> {
-        std::fs::create_dir_all(directory)?;
         let queue = Queue(Database::builder().set_cache_size(32 << 20).create(directory.join("jobs.redb"))?);
         queue.change(Durability::None, |_| Ok(Notes::default()))?;
         Ok(queue)

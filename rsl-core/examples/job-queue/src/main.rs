@@ -1,6 +1,6 @@
-//! Start `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`, and type into any of them:
-//! `{"Add":"mail anna"}`, `{"Take":{"millis":30000}}`, or `{"Finish":TICKET}`. Any end is safe, also
-//! `kill -9`.
+//! Run `rsl init queue-data/1 queue-data/2 queue-data/3` once. Start `cargo run -- 1`, `cargo run -- 2` and
+//! `cargo run -- 3`, and type into any of them: `{"Add":"mail anna"}`, `{"Take":{"millis":30000}}`, or
+//! `{"Finish":TICKET}`. Any end is safe, also `kill -9`.
 
 use std::io;
 use std::time::Duration;
@@ -23,8 +23,7 @@ async fn run() -> StoreResult<()> {
     let id = std::env::args().nth(1).ok_or("which member: 1, 2 or 3?")?;
     let member = |id: &str| Member::new(id, &format!("127.0.0.1:44{id}0"));
     let settings = Settings::new("queue-data", &id, &[member("1")?, member("2")?, member("3")?])?;
-    let store = Queue::open(format!("queue-data/store-{id}").as_ref())?;
-    let queue = Replicated::start_on_disk(settings, store).await?;
+    let queue = Replicated::start_on_disk(settings, Queue::open).await?;
     serve(&queue, console(&queue)).await
 }
 

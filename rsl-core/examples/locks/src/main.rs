@@ -1,6 +1,7 @@
-//! A replicated lock service with leases. Start `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`, and
-//! type `lock printer anna`, `renew printer anna`, `unlock printer anna`, `watch printer` or `show` into any
-//! of them. `README.md` explains how the locks stay right through an outage and a restore.
+//! A replicated lock service with leases. Run `rsl init locks-data/1 locks-data/2 locks-data/3` once. Start
+//! `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`, and type `lock printer anna`,
+//! `renew printer anna`, `unlock printer anna`, `watch printer` or `show` into any of them. `README.md`
+//! explains how the locks stay right through an outage and a restore.
 
 mod state;
 #[cfg(test)]

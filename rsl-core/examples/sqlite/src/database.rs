@@ -1,6 +1,5 @@
 //! The SQLite file as a replicated state: batches, notes and copies.
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -15,21 +14,17 @@ pub struct Database {
     file: PathBuf,
     /// It never runs a user's statement.
     own: Mutex<Connection>,
-    /// SQLite lets several processes write in turn, and each member would apply every command.
-    _lock: File,
 }
 
 impl Database {
     /// A new file begins as a copy of `existing`, which is the same for every member.
     pub fn open(file: &Path, existing: Option<String>) -> StoreResult<Database> {
-        let lock = File::create(file.with_added_extension("lock"))?;
-        lock.try_lock().map_err(|error| format!("{} is in use: {error}", file.display()))?;
         let mut db = Connection::open(file)?;
         if !db.table_exists(None, "rsl_notes")? {
             existing.map_or(Ok(()), |existing| db.restore("main", existing, None::<fn(_)>))?;
             db.execute_batch("pragma journal_mode = wal; create table rsl_notes (key primary key, note)")?;
         }
-        Ok(Database { file: std::path::absolute(file)?, own: Mutex::new(db), _lock: lock })
+        Ok(Database { file: std::path::absolute(file)?, own: Mutex::new(db) })
     }
 
     /// Runs a statement at this member alone. It cannot write, so it may use any function.

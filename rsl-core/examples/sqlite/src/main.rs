@@ -1,12 +1,14 @@
-//! An SQLite database that is replicated: `cargo run -- 1 existing.db`, and the same with 2 and 3. Type
-//! statements into any member, one to a line. Each is a transaction of its own. `statement.rs` says which
-//! ones are refused. Member 1 logs to `sqlite-1.log`.
+//! An SQLite database that is replicated. Run `rsl init sqlite-data/1 sqlite-data/2 sqlite-data/3` once, and
+//! then `cargo run -- 1 existing.db`, and the same with 2 and 3. Type statements into any member, one to a
+//! line. Each is a transaction of its own. `statement.rs` says which ones are refused. Member 1 keeps its
+//! database in `sqlite-data/1.store`, and logs to `sqlite-1.log`.
 
 mod database;
 mod statement;
 #[cfg(test)]
 mod tests;
 
+use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -32,10 +34,10 @@ async fn run() -> StoreResult<()> {
     // The log has a file, so that a script gets exactly one line for each statement.
     let log = fs::File::options().create(true).append(true).open(format!("sqlite-{id}.log"))?;
     rsl_core::log::to(log, rsl_core::log::Level::INFO)?;
-    let database = Database::open(format!("sqlite-{id}.db").as_ref(), std::env::args().nth(2))?;
+    let open = |store: &Path| Database::open(&store.join("state.db"), std::env::args().nth(2));
     let mut stop = std::pin::pin!(stop_signal());
     let database = tokio::select! {
-        started = Replicated::start_on_disk(settings, database) => started?,
+        started = Replicated::start_on_disk(settings, open) => started?,
         stopped = &mut stop => return Ok(stopped?),
     };
     let work = async {

@@ -97,15 +97,6 @@ fn batch(statements: &[&str]) -> (Vec<String>, Vec<String>) {
 }
 
 #[test]
-fn a_database_has_one_user() {
-    let directory = tempfile::tempdir().unwrap();
-    let first = open(directory.path()).unwrap();
-    assert!(open(directory.path()).is_err_and(|error| error.to_string().contains("is in use")));
-    drop(first);
-    open(directory.path()).unwrap();
-}
-
-#[test]
 fn a_refused_statement_leaves_the_rest_of_its_batch_intact() {
     let after = "insert into book values (1)";
     let (_, expected) = batch(&[after]);

@@ -83,7 +83,7 @@ fn named(version: ProtocolVersion) -> Result<Seeds> {
     }
     let (query, lane) = (Message::StatusQuery(header), LaneAddress([7; 32]));
     let announcement = Announcement::new(1, DIRECTORY, IP, 1, 2);
-    for announcement in [announcement, announcement.with(Some(Decree(3)), Some(lane))] {
+    for announcement in [announcement, announcement.with_lane(Some(lane))] {
         seeds.push(unsealed(query.encode_announcing(Some(&announcement))?));
     }
     seeds.push(unsealed(offer_lane(&query.encode()?, &lane)));
@@ -98,8 +98,8 @@ fn admin() -> Result<Seeds> {
         Description { members: members.clone(), followers: vec![(id, decree)], ..Description::default() };
     let changes = [Edit::Add(node), Edit::Promote(id), Edit::Remove(id)]
         .map(|edit| Request::Change { edit, force: true });
-    let requests =
-        [Request::Describe, Request::Transfer(id), Request::Checkpoint(decree), Request::State(decree)];
+    let copy = Request::Copy { at_least: Some(decree), pause_ms: 500, is_spare: false };
+    let requests = [Request::Describe, Request::Transfer(id), Request::Checkpoint(decree), copy];
     let answers = [
         Answer::Description(Box::new(description)),
         Answer::Failed("why".into()),

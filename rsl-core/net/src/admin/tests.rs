@@ -23,6 +23,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const NEVER: Duration = Duration::from_secs(1000);
 /// More than the buffers of a socket or a pipe hold.
 const LENGTH: usize = 3_000_001;
+const BACKUP: Request = Request::Copy { at_least: None, pause_ms: 500, is_spare: false };
 
 fn backup() -> Vec<u8> {
     (0..=250).cycle().take(LENGTH).collect()
@@ -48,7 +49,7 @@ impl LearnSource for Source {
     fn administer(&self, request: &Request, caller: Caller, into: &mut dyn Write) -> io::Result<()> {
         assert_eq!(caller, Caller::Local);
         into.write_all(&Answer::Done.encode().unwrap())?;
-        if matches!(request, Request::Backup) { into.write_all(&backup()) } else { Ok(()) }
+        if *request == BACKUP { into.write_all(&backup()) } else { Ok(()) }
     }
 }
 
@@ -79,8 +80,7 @@ fn until(holds: impl Fn() -> bool) {
 fn a_long_answer_arrives_whole_and_ends() {
     let (_directory, path) = place();
     let _server = start(&path).unwrap();
-    let (mut rest, mut bytes) =
-        (ask(Way::Socket(&path), &Request::Backup, TEST_TIMEOUT).unwrap().1, Vec::new());
+    let (mut rest, mut bytes) = (ask(Way::Socket(&path), &BACKUP, TEST_TIMEOUT).unwrap().1, Vec::new());
     rest.read_to_end(&mut bytes).unwrap();
     assert!(bytes == backup(), "{} bytes", bytes.len());
 }
@@ -92,7 +92,7 @@ fn silent_tools_block_others_only_at_the_limit() {
     let connect = || system::connect(&path, TEST_TIMEOUT).unwrap();
     let _silent: Vec<_> = (2..MAX_CONNECTIONS).map(|_| connect()).collect();
     // These two are answered beside the silent ones, and then take nothing.
-    let _stuck = [(); 2].map(|()| ask(Way::Socket(&path), &Request::Backup, TEST_TIMEOUT).unwrap());
+    let _stuck = [(); 2].map(|()| ask(Way::Socket(&path), &BACKUP, TEST_TIMEOUT).unwrap());
     let error = reach(&path).unwrap_err();
     assert!(
         !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut),
@@ -114,7 +114,7 @@ fn the_end_waits_for_no_tool_and_frees_the_path() {
     let (_directory, path) = place();
     let server = LocalServer::with_timeout(&path, Arc::new(Source), NEVER).unwrap();
     let mut silent = system::connect(&path, TEST_TIMEOUT).unwrap();
-    let _stuck = ask(Way::Socket(&path), &Request::Backup, TEST_TIMEOUT).unwrap();
+    let _stuck = ask(Way::Socket(&path), &BACKUP, TEST_TIMEOUT).unwrap();
     let ending = std::thread::spawn(move || drop(server));
     until(|| ending.is_finished());
     ending.join().unwrap();

@@ -97,8 +97,7 @@ impl PacketService {
             match lanes.open(*self.settings.address.ip(), connection).and_then(attach) {
                 Ok(lane) => {
                     // The offer is another greeting over TCP, which carries the address of the lane.
-                    let no_chosen_decree = None;
-                    let offer = greeting.announcement.with(no_chosen_decree, Some(lane.address()));
+                    let offer = greeting.announcement.with_lane(Some(lane.address()));
                     // Encoding cannot fail, because the same greeting was encoded successfully before.
                     if let Ok(frame) = Frame::new(&greeting.message, Some(&offer)) {
                         outbound.queue.push(Packet::new(frame, now + self.settings.send_timeout, None));

@@ -145,7 +145,7 @@ impl Acceptor {
     ) -> io::Result<Acceptor> {
         let poller = Poller::new(host.map(|(place, _)| place))?;
         let socket = socket::listen(settings.address, Service::Learn, settings.bind_retry, stop)?;
-        let listener = Listener::new(socket, settings.refuses_other_users)?;
+        let listener = Listener::new(socket, settings.refuses_other_users);
         Ok(Acceptor {
             settings,
             source,

@@ -234,8 +234,37 @@ fn a_removed_secret_loses_its_connections() {
     place.write("secret", OTHER_SECRET);
     second.refresh(rustls::pki_types::UnixTime::now());
     other.turn();
-    assert_eq!(other.net.stats().inbound, 0);
-    host.until("the end of the other connection", |host| host.net.stats().inbound == 0);
+    // A successor may still be in its handshake.
+    assert!(other.net.connections().all(|open| open.connecting || open.is_handshaking()));
+    host.until("the end of all connections", |host| {
+        other.turn();
+        host.net.stats().inbound == 0 && other.net.stats().inbound == 0
+    });
+}
+
+/// [TLS-38]
+#[test]
+fn a_replaced_secret_never_leaves_a_peer_unreachable() {
+    let members = [(); 2].map(|()| with_secrets(format!("{SECRET}\n{OTHER_SECRET}")));
+    let mut pair = super::pair::Pair::new(100, Some(members.each_ref().map(|(tls, _)| tls.clone())), |_| ());
+    let give = |member: usize, secrets: &str| {
+        members[member].1.write("secret", secrets);
+        members[member].0.refresh(rustls::pki_types::UnixTime::now());
+    };
+    let outgoing = |pair: &super::pair::Pair| {
+        let connections = pair.host.net.connections().chain(pair.other.net.connections());
+        connections.map(|connection| connection.outgoing_secrets()).sum::<usize>()
+    };
+    pair.send(10);
+    give(0, &format!("{OTHER_SECRET}\n{SECRET}"));
+    pair.until("the first successor", |pair| {
+        pair.host.net.connections().all(|open| open.outgoing_secrets() == 1)
+    });
+    give(1, &format!("{OTHER_SECRET}\n{SECRET}"));
+    pair.until("the second successor", |pair| outgoing(pair) == 0);
+    (0..2).for_each(|member| give(member, OTHER_SECRET));
+    pair.send(10);
+    assert_eq!(pair.host.unreachable, []);
 }
 
 /// Handshakes of many strangers take several turns, and a member's does not wait for them.

@@ -24,6 +24,7 @@ impl Tls {
     pub fn process() -> Tls { Tls::default() }
     pub const fn is_enabled(&self) -> bool { false }
     pub const fn has_secret(&self) -> bool { false }
+    pub const fn secret_fingerprints(&self) -> Vec<u32> { Vec::new() }
     pub const fn is_refusing(&self) -> bool { false }
     pub const fn certificate_expires(&self) -> Option<SystemTime> { None }
     pub const fn is_flawed(&self) -> bool { false }
@@ -33,6 +34,10 @@ impl Tls {
     pub(crate) const fn ends_refused(&self) -> bool { false }
     pub(crate) const fn has_mode(&self, _: &Arc<Mode>) -> bool { true }
     pub(crate) fn mode(&self) -> Arc<Mode> { Arc::clone(&self.0) }
+}
+
+pub(crate) fn write_new_secret(_: &std::path::Path) -> io::Result<()> {
+    Err(io::Error::other("this system needs a secret, but the library was built without TLS"))
 }
 
 /// This type has no values, because a build without TLS has no sessions.
@@ -48,6 +53,7 @@ impl Session {
     pub(crate) const fn peer_certificate(&self) -> Option<String> { match *self {} }
     pub(crate) const fn check_peer(&mut self) -> io::Result<()> { match *self {} }
     pub(crate) const fn reason_to_end(&self, _: &Mode) -> Option<String> { match *self {} }
+    pub(crate) const fn outgoing_secrets(&self) -> usize { match *self {} }
     pub(crate) const fn is_ready(&self) -> bool { match *self {} }
     pub(crate) const fn has_unsent(&self) -> bool { match *self {} }
     pub(crate) fn handshake(&mut self, _: &mut impl Read) -> io::Result<bool> { match *self {} }

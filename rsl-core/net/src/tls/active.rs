@@ -73,6 +73,8 @@ pub(super) struct Active {
     /// A hash of the content of the source, or why the source cannot be read. A change of either causes a
     /// reload.
     digest: Result<Thumbprint, String>,
+    /// Set while a file of the source can be read although it was deleted.
+    deleted: Option<String>,
     loaded_at: UnixTime,
     /// What the source held when it was last read.
     latest: Loaded,
@@ -100,6 +102,7 @@ impl Active {
         let mut active = Active {
             source,
             digest: Ok(content.digest()),
+            deleted: None,
             loaded_at: check.now,
             fallback: previous.map(|previous| previous.fallback_for(&latest)),
             latest,
@@ -147,6 +150,7 @@ impl Active {
     fn reload(&mut self, now: UnixTime) -> bool {
         let content = self.source.read();
         let digest = content.as_ref().map(Content::digest).map_err(ToString::to_string);
+        self.deleted = content.as_ref().ok().and_then(Content::flaw_of_deleted);
         let should_retry =
             self.is_flawed() && now.as_secs().abs_diff(self.loaded_at.as_secs()) >= RETRY_SECONDS;
         if digest == self.digest && !should_retry {
@@ -232,7 +236,7 @@ impl Active {
     fn set_choice(&mut self, choice: Choice, content_flaw: Option<String>) -> bool {
         // If the source cannot be read at all, that matters more than a flaw of what it last held.
         let read_error = self.digest.clone().err();
-        let source_flaw = read_error.or(content_flaw);
+        let source_flaw = read_error.or(content_flaw).or_else(|| self.deleted.clone());
         let is_other_certificate = choice.own.cert[0] != self.choice.own.cert[0];
         if is_other_certificate {
             let thumbprint = Thumbprint::sha1(&choice.own.cert[0]);

@@ -144,6 +144,22 @@ pub(super) fn read_file(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     fs::read(path)
 }
 
+/// Says so if `path` still leads to a file that was deleted. That happens to a file that is mounted alone,
+/// when the host puts another in its place.
+pub(super) fn flaw_of_deleted(path: &Path) -> Option<String> {
+    #[cfg(unix)]
+    let is_deleted = fs::metadata(path).is_ok_and(|found| std::os::unix::fs::MetadataExt::nlink(&found) == 0);
+    #[cfg(not(unix))]
+    let is_deleted = false;
+    is_deleted.then(|| {
+        format!(
+            "{} was deleted or replaced, but this process still sees the old file. Mount its directory instead \
+             of the file, and restart the member",
+            path.display()
+        )
+    })
+}
+
 fn extension(path: &Path) -> String {
     path.extension().unwrap_or_default().to_string_lossy().to_lowercase()
 }
@@ -218,6 +234,15 @@ impl Content {
             }
             #[cfg(windows)]
             Content::Store(store) => store.digest(),
+        }
+    }
+
+    /// The [flaw](flaw_of_deleted) of the first file that was deleted.
+    pub(super) fn flaw_of_deleted(&self) -> Option<String> {
+        match self {
+            Content::Files { files, .. } => files.iter().find_map(|file| flaw_of_deleted(&file.path)),
+            #[cfg(windows)]
+            Content::Store(_) => None,
         }
     }
 

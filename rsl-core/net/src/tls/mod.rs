@@ -44,6 +44,7 @@ mod windows_store;
 mod x509;
 
 pub use files::CertificateSource;
+pub(super) use secret::write_new_secret;
 pub(super) use session::Session;
 pub(super) use switch::Mode;
 pub use switch::{Accepted, Tls, TlsError};

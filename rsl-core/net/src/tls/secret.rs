@@ -3,10 +3,12 @@
 //! Each line of the secret file gives an Ed25519 key and a certificate with fixed bytes. The usual handshake
 //! proves that the peer has the key, and so knows the line. The lines themselves are not kept.
 
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ring::hkdf::{HKDF_SHA256, Salt};
+use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use rustls::crypto::ring::sign::any_eddsa_type;
 use rustls::pki_types::CertificateDer;
@@ -14,7 +16,7 @@ use rustls::sign::CertifiedKey;
 
 use super::TlsError;
 use super::der::{BIT_STRING, INTEGER, OCTET_STRING, OID, SEQUENCE, value};
-use super::files::read_file;
+use super::files::{flaw_of_deleted, read_file};
 use super::policy::Peers;
 use super::switch::Mode;
 use super::verifier::configurations;
@@ -70,7 +72,11 @@ impl Secrets {
 
     /// Reads the file again. Returns whether the TLS configuration must be rebuilt.
     pub(super) fn refresh(&mut self) -> bool {
-        match Secrets::read(&self.path) {
+        let read = match flaw_of_deleted(&self.path) {
+            Some(flaw) => Err(TlsError::Secret(flaw)),
+            None => Secrets::read(&self.path),
+        };
+        match read {
             Ok(next) if next.accepted == self.accepted && self.flaw.is_none() => false,
             Ok(next) => {
                 let secrets = next.accepted.len();
@@ -86,13 +92,31 @@ impl Secrets {
                 tracing::error!(
                     alert = true,
                     reason,
-                    "the earlier secrets stay in use, but a restart would fail (see docs/RECOVERY.md#a-certificate-has-a-flaw)"
+                    "the earlier secrets stay in use, because the file cannot be used (see docs/RECOVERY.md#a-certificate-has-a-flaw)"
                 );
                 self.flaw = Some(reason);
                 true
             }
         }
     }
+}
+
+/// Writes a file with a new random secret, which only its owner can read.
+pub(crate) fn write_new_secret(path: &Path) -> io::Result<()> {
+    let mut bytes = [0; MIN_LENGTH];
+    SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("the system gives no random bytes"))?;
+    let mut options = std::fs::File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options.write(true).create(true).truncate(true).open(path)?;
+    writeln!(file, "{}", bytes.map(|byte| format!("{byte:02x}")).concat())
+}
+
+/// Names a secret to those who hold one. It is the start of the hash of the secret's certificate, which is
+/// shown to every caller anyway.
+pub(super) fn fingerprint(certificate: &CertificateDer<'_>) -> u32 {
+    let hash = ring::digest::digest(&ring::digest::SHA256, certificate);
+    u32::from_be_bytes(*hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
 }
 
 /// Why a peer is refused whose certificate comes from no line of the file.
@@ -123,14 +147,15 @@ fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
     let text = text(bytes).replace("\r\n", "\n");
     let mut secrets = Vec::new();
     for (number, line) in (1_usize..).zip(text.split(['\n', '\r'])) {
-        // Joined files have byte-order marks in the middle.
-        let secret = line.replace(|c: char| c.is_whitespace() || c == '\u{feff}', "");
+        // Joined files have a byte-order mark at the start of a later line. A space within a line is an
+        // error, because words would pass for base64.
+        let secret = line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
         if secret.is_empty() {
             continue;
         }
-        if !is_base64(&secret) {
+        if !is_base64(secret) {
             return Err(format!(
-                "line {number} has a character that is neither base64 nor hexadecimal; each line holds one secret and nothing else: {RECIPE}"
+                "line {number} has a character, such as a space, that is neither base64 nor hexadecimal; each line holds one secret and nothing else: {RECIPE}"
             ));
         }
         if secret.len() < MIN_LENGTH {
@@ -139,7 +164,7 @@ fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
                 "line {number} has {length} characters, but a secret needs {MIN_LENGTH} on one line; {RECIPE}"
             ));
         }
-        secrets.push(secret);
+        secrets.push(secret.to_owned());
     }
     Ok(secrets)
 }

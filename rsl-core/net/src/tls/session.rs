@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::SocketAddrV4;
 use std::sync::Arc;
 
-use rustls::pki_types::{ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConnection, Connection, ServerConnection};
 
 use super::Tls;
@@ -27,6 +27,8 @@ pub(crate) struct Session {
     tls: Tls,
     /// The latest settings under which the peer may stay connected.
     checked_mode: Arc<Mode>,
+    /// The certificate that this end has presented, if it is that of a secret.
+    own_secret: Option<CertificateDer<'static>>,
 }
 
 impl Session {
@@ -53,7 +55,17 @@ impl Session {
 
     fn new(mut connection: Connection, tls: &Tls, checked_mode: Arc<Mode>) -> Session {
         connection.set_buffer_limit(Some(MAX_UNSENT));
-        Session { connection: Box::new(connection), named: OnceCell::new(), tls: tls.clone(), checked_mode }
+        let own_secret = checked_mode.secrets().and_then(|secrets| secrets.first().cloned());
+        let (connection, named) = (Box::new(connection), OnceCell::new());
+        Session { connection, named, tls: tls.clone(), checked_mode, own_secret }
+    }
+
+    /// How many of the two ends have presented a secret that is not the first one here now.
+    pub(crate) fn outgoing_secrets(&self) -> usize {
+        let mode = self.tls.mode();
+        let Some(first) = mode.secrets().and_then(|secrets| secrets.first()) else { return 0 };
+        let of_peer = self.connection.peer_certificates().and_then(<[_]>::first);
+        self.own_secret.iter().chain(of_peer).filter(|presented| *presented != first).count()
     }
 
     /// Returns whether the peer's certificate lists `member` among its alternative names.

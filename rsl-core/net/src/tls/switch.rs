@@ -12,14 +12,14 @@ use std::time::{Instant, SystemTime};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{ClientConfig, ServerConfig};
 
 use super::active::Active;
 use super::files::{CertificateSource, warn_if_readable_by_all};
 use super::own::SelfCheck;
 use super::policy::{Peers, Rules, SubjectRule};
-use super::secret::Secrets;
+use super::secret::{Secrets, fingerprint};
 use super::watcher::{NO_PROCESS, Watcher};
 use super::{Thumbprint, ThumbprintError, x509};
 use crate::types::MemberId;
@@ -100,6 +100,16 @@ pub(crate) enum Mode {
         /// See [`Tls::is_flawed`].
         is_flawed: bool,
     },
+}
+
+impl Mode {
+    /// The certificates of the accepted secrets. The first is the one that this process presents.
+    pub(super) const fn secrets(&self) -> Option<&Arc<[CertificateDer<'static>]>> {
+        match self {
+            Mode::Tls { peers: Some(Peers::Secret(secrets)), .. } => Some(secrets),
+            _ => None,
+        }
+    }
 }
 
 /// Whether connections use TLS, with which certificate, and which peers are accepted. Clones share the
@@ -210,7 +220,15 @@ impl Tls {
     /// Whether a shared secret takes the place of certificates. Every accepted peer then holds the secret.
     #[must_use]
     pub fn has_secret(&self) -> bool {
-        matches!(*self.mode(), Mode::Tls { peers: Some(Peers::Secret(_)), .. })
+        self.mode().secrets().is_some()
+    }
+
+    /// The fingerprints of the accepted secrets, in the order of their lines. Empty without a secret.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn secret_fingerprints(&self) -> Vec<u32> {
+        self.watch();
+        self.mode().secrets().map_or_default(|secrets| secrets.iter().map(fingerprint).collect())
     }
 
     /// Whether the certificate that this process presents has the alternative name `URI:rsl:admin`.

@@ -141,13 +141,18 @@ fn provider() -> CryptoProvider {
     ring::default_provider()
 }
 
-/// Builds the client and server configurations. They use TLS 1.2 with legacy peers, and TLS 1.3 otherwise.
-/// Session resumption is off, so that every connection verifies the peer's certificate [TLS-12] [TLS-15].
+/// Builds the client and server configurations. They use TLS 1.3, or with certificates TLS 1.2 for legacy
+/// peers. Session resumption is off, so that every connection verifies the peer's certificate [TLS-12]
+/// [TLS-15].
 pub(super) fn configurations(
     own: Arc<CertifiedKey>,
     peers: Peers,
 ) -> Result<(Arc<ClientConfig>, Arc<ServerConfig>), Error> {
     let provider = Arc::new(provider());
+    let versions: &[_] = match peers {
+        Peers::Secret(_) => &[&rustls::version::TLS13],
+        Peers::Certified(_) => rustls::DEFAULT_VERSIONS,
+    };
     let verifier = Arc::new(Verifier {
         peers,
         provider: Arc::clone(&provider),
@@ -156,14 +161,14 @@ pub(super) fn configurations(
     });
     let certificate = Arc::new(SingleCertAndKey::from((*own).clone()));
     let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()?
+        .with_protocol_versions(versions)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::clone(&verifier) as _)
         .with_client_cert_resolver(Arc::clone(&certificate) as _);
     client.resumption = Resumption::disabled();
     client.enable_sni = false;
     let mut server = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
+        .with_protocol_versions(versions)?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(certificate);
     server.session_storage = Arc::new(NoServerSessionStorage {});

@@ -117,8 +117,10 @@ impl Executor<'_> {
         if save_state {
             state.order.lock().await_save_decision(decree);
         }
-        // The event is urgent only if the engine waits for it: for a checkpoint, or during an election.
-        self.driver.post(Event::Executed { decree, save_state }, save_state || !state.progress.is_stable());
+        // The event is urgent only if the engine waits for it: for a checkpoint, for credit, or in an
+        // election.
+        let is_urgent = save_state || state.progress.awaits_credit() || !state.progress.is_stable();
+        self.driver.post(Event::Executed { decree, save_state }, is_urgent);
     }
 
     /// Passes one decree to the application. Returns whether a request asked for a

@@ -9,6 +9,7 @@ mod host;
 mod restore;
 mod saving;
 mod state_transfer;
+mod witness;
 
 pub use attempts::{Attempts, SPARES_PRIMARY};
 pub use executor::{Executor, Performed};
@@ -16,3 +17,4 @@ pub use host::{ExecutionDisk, ExecutionDriver, Host, Proof, Snapshot};
 pub use restore::Restoring;
 pub use saving::SnapshotSave;
 pub use state_transfer::{CopyPosition, CopyStep, Recipient, WholeState};
+pub use witness::WitnessHost;

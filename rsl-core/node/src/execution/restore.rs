@@ -21,7 +21,7 @@ use crate::storage::{
     CheckpointReader, Directory, Disk, Provenance, RestoreTarget, Resume, SaveAnswer, StoredPosition,
     read_record,
 };
-use crate::types::{Configuration, Decree};
+use crate::types::{Configuration, Decree, MemberId, MemberSet};
 use crate::wire::Vote;
 
 /// Loads a checkpoint into the application, and executes the log after it.
@@ -100,7 +100,10 @@ impl<'a> Restoring<'a> {
         let reads_records = |traits: &Traits| traits.has_digest || traits.version == 0;
         let is_needed =
             service.traits.get().is_some_and(|traits| reads_records(traits) || self.provenance.is_unused);
-        if is_needed && let Some(disk) = self.disk.as_ref() {
+        if is_needed
+            && !service.is_witness()
+            && let Some(disk) = self.disk.as_ref()
+        {
             let end = read_chosen(disk, self.directory, after, Decree(u64::MAX), &mut |vote| {
                 service.read_ahead(vote);
             });
@@ -310,9 +313,17 @@ impl StartTarget for Restoring<'_> {
         self.executor.state.service.way_back()
     }
 
+    fn check_members(&self, own: MemberId, members: &MemberSet) -> Result<(), &'static str> {
+        self.executor.state.check_witnesses(own, members)
+    }
+
     fn does_without_state(&mut self, why: String) -> bool {
         let state = self.executor.state;
-        state.offers_state() && state.service.refusal.set(why).is_ok()
+        let can_wait = state.offers_state() && state.service.refusal.set(()).is_ok();
+        if can_wait {
+            tracing::warn!("this member waits for the state of another one: {why}");
+        }
+        can_wait
     }
 
     fn failure(&self) -> Option<String> {

@@ -87,7 +87,7 @@ pub struct Files {
     copies: copies::Copies,
     /// `Some` while files are kept for the rollback of an upgrade.
     way_back: Mutex<Option<way_back::WayBack>>,
-    /// The setting `max_set_version` keeps those files until an operator removes it.
+    /// Those files are kept until an operator finishes the upgrade.
     is_version_held: AtomicBool,
     /// The version is held, and those files are missing.
     cannot_go_back: AtomicBool,

@@ -36,7 +36,7 @@ const fn have_taken_half(logs: u64, free: u64, reserve: u64) -> bool {
 }
 
 impl Files {
-    /// Records whether the setting `max_set_version` keeps the set below the version of this build.
+    /// Records whether only an operator can let the set rise to the version of this build.
     pub(crate) fn note_held_version(&self, is_held: bool) {
         self.is_version_held.store(is_held, Ordering::Relaxed);
     }
@@ -55,7 +55,7 @@ impl Files {
                 logs,
                 free,
                 see = "docs/RECOVERY.md#a-held-version-fills-a-disk",
-                "the logs that max_set_version keeps are filling the disk"
+                "the logs that are kept until the upgrade is finished are filling the disk"
             );
         }
     }
@@ -116,8 +116,8 @@ impl Files {
         Some(is_current || self.offered().is_some())
     }
 
-    /// Raises an alert if `max_set_version` holds the version for a rollback of which this member is not
-    /// capable. Blocks on disk I/O.
+    /// Raises an alert if the version is held for a rollback of which this member is not capable.
+    /// Blocks on disk I/O.
     pub(super) fn alert_about_missing_way_back(&self, state: &NodeState) {
         // An earlier build opens a store as it is. A member that still catches up may not have reached the
         // version of the set, which decides what checkpoint it needs.
@@ -134,7 +134,7 @@ impl Files {
             tracing::error!(
                 alert = true,
                 see = "docs/RECOVERY.md#a-member-cannot-go-back",
-                "max_set_version holds the version, but this member cannot go back to the earlier build: it has no \
+                "the upgrade is not finished, but this member cannot go back to the earlier build: it has no \
                  checkpoint of that build with all later logs. Keep the directories of the members without this alert"
             );
         }

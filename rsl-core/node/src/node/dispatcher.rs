@@ -15,7 +15,7 @@ use crate::engine::{
     SaveOutcome, Status, StopReason,
 };
 use crate::files::Files;
-use crate::shared::{NodeState, Taken};
+use crate::shared::{NodeState, Taken, Writes};
 use crate::storage::LogWriteError;
 use crate::types::{Ballot, Decree, Instant, MemberId, ProtocolVersion};
 
@@ -125,7 +125,7 @@ impl Dispatcher {
         }
     }
 
-    /// Moves the client requests whose batching delay is over from their queue to `events`.
+    /// Moves the commands whose batching delay is over from their queue to `events`, and returns the writes.
     pub(super) fn add_requests(
         &mut self,
         now: Instant,
@@ -133,19 +133,17 @@ impl Dispatcher {
         is_pipelining: bool,
         events: &mut Vec<Event>,
         actions: &mut Vec<Action>,
-    ) {
+    ) -> Writes {
         let request_queue = &self.state.request_queue;
         self.batch_delay.set_pipelining(is_pipelining && role == Role::Primary);
-        let Taken { commands, forwards, since } = self.batch_delay.take(now, role, request_queue);
+        let Taken { commands, writes, since } = self.batch_delay.take(now, role, request_queue);
         for command in commands {
             events.push(Event::Command(command));
         }
         if let Some(since) = since {
             actions.push(Action::Observe(Observation::Queued(now.since(since))));
         }
-        if !forwards.is_empty() {
-            events.push(Event::Forward(forwards));
-        }
+        writes
     }
 
     /// Publishes the result of an event loop iteration to other threads. If a lease has ended, the threads

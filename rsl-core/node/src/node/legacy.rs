@@ -140,7 +140,10 @@ impl LegacyNode {
         }
         self.dispatcher.note_served_logs(&mut self.events);
         let CoreState { role, is_pipelining, .. } = self.core_state;
-        self.dispatcher.add_requests(now, role, is_pipelining, &mut self.events, actions);
+        let writes = self.dispatcher.add_requests(now, role, is_pipelining, &mut self.events, actions).writes;
+        if !writes.is_empty() {
+            self.events.push(Event::Writes(writes));
+        }
         if mem::take(&mut self.wants_links) || self.core.deadline().is_some_and(|deadline| deadline <= now) {
             self.events.push(Event::Links(environment.links()));
         }

@@ -19,20 +19,20 @@ use super::context::{Context, Turn};
 use super::dispatcher::checkpoint_in;
 use super::file_watch::FileWatch;
 use super::membership::Wishes;
-use super::peers::{Founding, Inviters, Links, Peers, PipeliningSwitch};
+use super::peers::{AnnouncedSettings, Founding, Inviters, Links, Peers, PipeliningSwitch};
 use super::readiness::Trouble;
 use super::right_to_vote::{IdentityState, Refusals, Summaries, check_given_list};
 use super::service::Service;
 use super::{Action, NodeEvent, Order, ServiceStatus, readiness};
 use crate::engine::{
-    Answer, Apply, Effect, Event, FetchKind, PeerLink, Question, Role, SaveOutcome, StopReason,
+    Answer, Apply, Destination, Effect, Event, FetchKind, PeerLink, Question, Role, SaveOutcome, StopReason,
 };
 use crate::files::{CheckpointNeed, Schedule};
 use crate::format::{DirectoryRecord, Repair, Subject};
 use crate::start::Started;
 use crate::types::{Configuration, Decree, Instant};
-use crate::wire::Message;
 use crate::wire::admin::{Findings, Wanted};
+use crate::wire::{Kind, Message, Release};
 
 /// The minimum interval between the status queries that confirm consistent reads. It applies while legacy
 /// members are connected, because they log every query.
@@ -55,6 +55,7 @@ pub(crate) struct Member {
     pub(super) refusals: Refusals,
     pub(super) summaries: Summaries,
     pub(super) links: Links,
+    pub(super) announced: AnnouncedSettings,
     /// The replicas that have invited this one into their set. They can supply a state.
     pub(super) inviters: Inviters,
     pub(super) service: Service,
@@ -126,6 +127,7 @@ impl Member {
             refusals: Refusals::default(),
             summaries: Summaries::default(),
             links: Links::new(cx.settings.engine.election_delay),
+            announced: AnnouncedSettings::default(),
             inviters: Inviters::default(),
             service: Service::new(started),
             wishes: Wishes::new(own, &started.recovered.voting_configuration, incarnation, now),
@@ -157,6 +159,14 @@ impl Member {
         }
 
         self.watch_legacy_peers(cx, now, environment.has_legacy_peers());
+
+        if turn.is_periodic {
+            self.announced.apply(cx, peers!(self), now);
+            if self.announced.needs_readiness() {
+                let is_ready = readiness::unready(cx, self.trouble(cx), now).is_none();
+                self.announced.set_ready(cx, is_ready);
+            }
+        }
     }
 
     /// Reports a legacy member that pipelining shuts out, and slows the confirmation of reads while legacy
@@ -214,6 +224,9 @@ impl Member {
         actions: &mut Vec<Action>,
     ) {
         cx.members = configuration.members.clone();
+        if let Err(why) = cx.state.check_witnesses(cx.settings.engine.member, &cx.members) {
+            actions.extend(cx.state.note_failure(why.to_owned()).map(Action::Stop));
+        }
         check_given_list(cx, now);
         self.identity.enter(&cx.core, configuration, actions);
         self.refusals.enter(&configuration.members);
@@ -222,6 +235,7 @@ impl Member {
         self.service.request_evaluation();
         self.links.enter(configuration, cx.settings.engine.member);
         self.links.agree_on_limit(cx, now);
+        self.announced.apply(cx, peers!(self), now);
         cx.wants_links = true;
     }
 
@@ -247,9 +261,10 @@ impl Member {
             }
             Message::FetchCheckpoint(header) => {
                 if let FetchKind::Checkpoint { decree, size, .. } = kind {
-                    // A primary only stores the copy, so it needs the checkpoint that it has asked for. Other
-                    // roles load the copy, so any checkpoint that is newer than their log will do.
-                    let need = if cx.core.role() == Role::Primary {
+                    // A copy in the background is only stored, so it has to be the checkpoint that was asked
+                    // for. Any other copy replaces the state, so any checkpoint after the log will do.
+                    let is_for_own_log = cx.settings.engine.is_witness && *decree < cx.core.passed();
+                    let need = if cx.core.role() == Role::Primary || is_for_own_log {
                         CheckpointNeed::Requested
                     } else {
                         CheckpointNeed::AnyAfter(cx.core.accepted())
@@ -406,6 +421,7 @@ impl Member {
         if turn.is_periodic {
             cold_path();
             self.refusals.reset_rate_limit();
+            self.service.forget_results_of_other_logs(&self.summaries.differences);
             let service_findings = self.service.compare(cx, now);
             self.summaries.judge(cx, &mut self.identity, now, service_findings);
             Founding::report_stranded(cx, &self.identity, now);
@@ -445,6 +461,7 @@ impl Member {
     ) -> bool {
         match effect {
             Effect::Send { message, .. } if self.refusals.withholds(now, message) => return false,
+            Effect::Send { to, message, .. } if message.kind() == Kind::Ping => return self.knows_pings(*to),
             Effect::Send { to, message, .. } => self.links.sent(now, *to, message),
             Effect::Peers(configuration) => self.enter(cx, now, configuration, actions),
             Effect::Ask { question, ask: Question::CanBecomePrimary } => {
@@ -481,14 +498,29 @@ impl Member {
         true
     }
 
+    /// Whether the receiver can take a ping. An older library would log it, or end the connection.
+    #[cold]
+    fn knows_pings(&self, to: Destination) -> bool {
+        match to {
+            Destination::Peer(member) => peers!(self).release_of(member).is_some_and(Release::knows_sites),
+            Destination::Connection(id) => Release::of(self.identity.machine.features_on(id)).knows_sites(),
+            _ => false,
+        }
+    }
+
     /// Collects the problems that the parts know of, for the readiness check.
     #[cold]
     pub(super) fn trouble(&self, cx: &Context) -> Trouble {
-        let verdict = || Some(self.service.verdict_finding(cx)?.to_string());
+        let verdict = || Some(self.service.verdict_finding(cx)?.public_text());
         let difference = self.summaries.difference().or_else(verdict);
+        // Otherwise no member would be ready, and a load balancer would send the clients nowhere [V7-74].
+        let hindrance = if Service::leads_in_tie(cx) {
+            self.summaries.difference_beyond_tie().or_else(verdict)
+        } else {
+            difference.clone()
+        };
         Trouble {
-            reported: difference
-                .clone()
+            reported: hindrance
                 .or_else(|| self.file_watch.problem())
                 .or_else(|| self.service.awaited_repair(cx)),
             difference,

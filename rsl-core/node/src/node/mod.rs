@@ -10,7 +10,7 @@
 //! | `readiness/` | whether the set can count on this replica and on its peers |
 //! | `member.rs` | calls the parts below in their order |
 //! | `right_to_vote/` | the identity and the metadata of this directory, and the check of every sender's set, address, history and directory |
-//! | `peers/` | the connections to the other members, what legacy ones lack, and the sources of a copy |
+//! | `peers/` | the connections to the other members, their priorities, what older ones lack, and the sources of a copy |
 //! | `file_watch.rs` | files that are deleted or moved while the replica runs |
 //! | `service/` | digests, clocks, versions and repairs of a `Replicated` |
 //! | `membership/` | the checks and the steps of a change of the members |
@@ -58,8 +58,9 @@ pub use self::membership::{CookieMaker, Wish, WishState, check_list, edited, is_
 pub(crate) use self::peers::legacy_limits;
 pub use self::peers::{Offer, Sources};
 pub use self::right_to_vote::{MetadataWrite, could_found_second_set};
+use self::service::Waits;
 pub use self::service::{Order, ServiceStatus};
-use crate::engine::{Command, Engine, Event, Parameters, Restart, StopReason};
+use crate::engine::{Command, CreditFor, DEFAULT_PRIORITY, Engine, Event, Parameters, Restart, StopReason};
 use crate::shared::NodeState;
 use crate::start::Started;
 use crate::types::Instant;
@@ -83,9 +84,12 @@ pub struct NodeSettings {
     pub client_address: Option<Bytes>,
     /// If true, the replica stops when its application's answers differ from those of a majority.
     pub stop_if_answers_differ: bool,
-    /// If true, a member of a `Replicated` limits its writes under overload. Only the simulator turns this
-    /// off, to compare two runs [V7-68].
-    pub limits_overload: bool,
+    /// If true, writes wait for credit. Only the simulator turns this off, to compare two runs [V7-68].
+    pub uses_credit: bool,
+    /// The member with the highest priority leads.
+    pub lead_priority: u32,
+    /// If true, the checkpoints of a `Replicated` in memory are compressed.
+    pub compress: bool,
 }
 
 impl From<Parameters> for NodeSettings {
@@ -99,7 +103,9 @@ impl From<Parameters> for NodeSettings {
             last_stop: None,
             client_address: None,
             stop_if_answers_differ: false,
-            limits_overload: true,
+            uses_credit: true,
+            lead_priority: DEFAULT_PRIORITY,
+            compress: false,
         }
     }
 }
@@ -124,6 +130,7 @@ pub struct ReplicaNode {
     cx: Context,
     member: Member,
     dispatcher: Dispatcher,
+    waits: Waits,
     /// As last reported to the engine.
     time_in_apply: Duration,
     /// The arrival time of the oldest unhandled bookkeeping event. The event loop does not have to handle
@@ -162,6 +169,7 @@ impl ReplicaNode {
             dispatcher: Dispatcher::new(&cx.settings.engine, state, &started.files),
             cx,
             member,
+            waits: Waits::default(),
             time_in_apply: Duration::ZERO,
             waiting_since: None,
             arrived: Vec::new(),
@@ -181,7 +189,20 @@ fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Star
     restart.progress = started.progress;
     restart.lacks_state = state.progress.lacks_state();
     settings.engine.stores_state = state.stored.is_on();
-    settings.engine.limits_overload = settings.limits_overload && state.service.is_on();
+    settings.engine.is_witness = state.service.is_witness();
+    if settings.engine.is_witness {
+        // A restart at the end of its term would take a vote from a set that has none to spare.
+        settings.engine.steps_down_in_place = true;
+    }
+    settings.engine.credit = if !settings.uses_credit {
+        CreditFor::Nothing
+    } else if state.service.is_on() {
+        CreditFor::Writes
+    } else if settings.engine.watches_execution {
+        CreditFor::AllRequests
+    } else {
+        CreditFor::Nothing
+    };
     state.service.applied.lock().command_checksums.set_limits(settings.engine.limits);
     let own_address = settings.client_address.clone().map(|address| (settings.engine.member, address));
     state.client_addresses.lock().extend(own_address);

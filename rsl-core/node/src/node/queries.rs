@@ -126,15 +126,17 @@ impl ReplicaNode {
 
     /// Returns the learn ports to try in the next round of attempts to copy a state on disk.
     pub(crate) fn state_sources(&mut self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
+        links.retain(|link| !self.cx.members.is_witness(link.member));
         let additional = self.member.state_sources(&self.cx, &mut links);
         let peers = self.learn_ports(links);
         peers.iter().copied().chain(additional.into_iter().filter(|port| !peers.contains(port))).collect()
     }
 
-    /// The learn ports of the peers that belong to this set.
+    /// The learn ports of the peers that belong to this set, the near ones first [XFER-61].
     fn learn_ports(&self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
         links.retain(|link| self.member.identity.machine.is_known(link.member));
-        learn_ports(links, self.cx.core.promised().member)
+        let (far, near) = links.into_iter().partition(|link| self.cx.core.is_far(link.member));
+        [near, far].into_iter().flat_map(|links| learn_ports(links, self.cx.core.promised().member)).collect()
     }
 
     /// Returns the peers to ask when the application requests a copy of a checkpoint.
@@ -238,7 +240,7 @@ pub(super) fn questions_for(
     if !given.is_empty() {
         check_list(given).map_err(ChangeRefused::Edit)?;
         MemberSet { nodes: given.iter().map(|node| node.voting(true)).collect(), ..MemberSet::default() }
-            .verify(version)?;
+            .verify_entries(version)?;
     }
     let lists = Lists { wanted: wanted.unwrap_or_else(|| members.clone()), ..Lists::plain(&members) };
     // A cancellation adds nothing, and an edit that does not fit is refused later.
@@ -248,7 +250,9 @@ pub(super) fn questions_for(
     // non-voting member.
     let max_host_len = MAX_HOST_NAME - NON_VOTING.len();
     let lacks_vote = |node: &&Node| !members.get(node.id).is_some_and(Node::is_voting);
-    if let Some(node) = nodes.iter().filter(lacks_vote).find(|node| node.host().len() > max_host_len) {
+    if let Some(node) =
+        nodes.iter().filter(lacks_vote).find(|node| node.voting(true).host_name.len() > max_host_len)
+    {
         return Err(ChangeRefused::Edit(format!(
             "host name of member {} is longer than {max_host_len} bytes",
             node.id

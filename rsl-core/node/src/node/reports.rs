@@ -11,7 +11,7 @@ use crate::engine::Report;
 use crate::format::Subject;
 use crate::state_check::{Difference, Finding};
 use crate::types::{Instant, LogLimit, MemberId, TopicLimits};
-use crate::wire::{Obstacle, Refusal};
+use crate::wire::{Obstacle, Refusal, Release};
 
 /// Logs reports of the engine.
 #[derive(Debug, Default)]
@@ -57,12 +57,51 @@ impl Reports {
         }
     }
 
-    pub(super) fn tell_stranded(&mut self, now: Instant, member: MemberId, obstacles: &str) {
+    pub(super) fn tell_stranded(
+        &mut self,
+        now: Instant,
+        member: MemberId,
+        release: Release,
+        obstacles: &str,
+    ) {
+        let library = if release == Release::Legacy { "the legacy library" } else { "an earlier release" };
         if self.rate_limits.allows(now, ("stranded", member)).is_some() {
             tracing::error!(
                 alert = true,
                 see = "docs/RECOVERY.md#a-legacy-member-cannot-follow",
-                "member {member} runs the legacy library: it {obstacles}. Start it with this release"
+                "member {member} runs {library}: it {obstacles}. Start it with this release"
+            );
+        }
+    }
+
+    pub(super) fn tell_resting_setting(&mut self, now: Instant, member: MemberId, name: &'static str) {
+        if self.rate_limits.allows(now, (name, member)).is_some() {
+            tracing::warn!(
+                "the setting {name} has no effect until member {member} runs release 3.0.0 or later, because its \
+                 library does not know that setting"
+            );
+        }
+    }
+
+    pub(super) fn tell_tie(&mut self, now: Instant) {
+        if self.rate_limits.allows(now, ("tie", MemberId::EMPTY)).is_some() {
+            tracing::error!(
+                alert = true,
+                see = "docs/RECOVERY.md#the-full-members-differ",
+                "the members that run the service have had different states, and a witness cannot tell which is \
+                 right. No checkpoint is published and no log is deleted until they agree, or until you run \
+                 `rsl choose-state`"
+            );
+        }
+    }
+
+    pub(super) fn tell_unopposed(&mut self, now: Instant) {
+        if self.rate_limits.allows(now, ("unopposed", MemberId::EMPTY)).is_some() {
+            tracing::warn!(
+                alert = true,
+                see = "docs/RECOVERY.md#a-full-member-is-alone",
+                "too few members that run the service answer, and a witness cannot check a state. The set serves \
+                 and saves, but no majority checks its checkpoints until the others are back"
             );
         }
     }
@@ -72,7 +111,7 @@ impl Reports {
             tracing::error!(
                 alert = true,
                 see = "docs/RECOVERY.md#a-member-is-too-old",
-                "member {member} runs a release that is too old for this set. Start it with 1.5.0 or a later one"
+                "member {member} runs a release that is too old for this set. Start it with this release"
             );
         }
     }

@@ -74,7 +74,8 @@ impl ReplicaNode {
             Some(self.waiting_since.map_or(Instant(0), |since| since + BOOKKEEPING_DELAY))
         };
         let of_member = self.member.deadline(&self.cx, self.core_due_at.is_none());
-        Instant::earliest([of_events, self.core_due_at, self.dispatcher.batch_delay.deadline(), of_member])
+        let of_writes = Instant::earliest([self.dispatcher.batch_delay.deadline(), self.waits.deadline()]);
+        Instant::earliest([of_events, self.core_due_at, of_writes, of_member])
     }
 
     /// Runs the engine once, over the pending events, the received messages and the requests that are due.
@@ -121,13 +122,16 @@ impl ReplicaNode {
         let turn = Turn { now, is_periodic: now >= self.cx.absences.check_at(), environment };
         self.dispatcher.note_served_logs(&mut self.cx.events);
         self.member.begin_turn(&mut self.cx, turn, actions);
-        let apply_time = self.cx.state.service.apply_totals.lock().report();
-        if mem::replace(&mut self.time_in_apply, apply_time.all) != apply_time.all {
-            // It precedes the news of the decrees that have taken this time.
-            self.cx.events.insert(0, Event::ApplyTime(apply_time));
-        }
+        self.add_apply_time();
         let core = &self.cx.core;
-        self.dispatcher.add_requests(now, core.role(), core.is_pipelining(), &mut self.cx.events, actions);
+        let writes = self.dispatcher.add_requests(
+            now,
+            core.role(),
+            core.is_pipelining(),
+            &mut self.cx.events,
+            actions,
+        );
+        self.waits.pass(&mut self.cx, turn, writes, &mut self.dispatcher.output.returned);
         match self.concern(turn) {
             Concern::Everything => self.run_core(turn, actions),
             _ if checks_skipped_steps => self.check_short_turn(turn, actions),
@@ -150,6 +154,14 @@ impl ReplicaNode {
         let core = &self.cx.core;
         self.dispatcher.publish_for_copies((!core.must_relearn()).then(|| core.promised()), || core.status());
         now
+    }
+
+    /// Tells the engine what the application's work has cost, before the news of the decrees that it was for.
+    fn add_apply_time(&mut self) {
+        let totals = self.cx.state.service.apply_totals.lock();
+        if mem::replace(&mut self.time_in_apply, totals.all()) != totals.all() {
+            self.cx.events.insert(0, Event::ApplyTime(totals.report()));
+        }
     }
 
     /// Returns which parts of the engine must run to handle the pending events. Steps are skipped only if all
@@ -229,6 +241,7 @@ impl ReplicaNode {
         self.waiting_since = None;
         self.core_due_at = self.cx.core.deadline();
         let core = &self.cx.core;
+        self.cx.state.progress.set_held(core.holds_own_writes(), core.awaits_credit());
         let shown = CoreState {
             role: self.member.shown_role(&self.cx),
             version: core.version(),
@@ -268,6 +281,7 @@ impl ReplicaNode {
     pub fn end(&mut self, now: Instant, reason: &StopReason, actions: &mut Vec<Action>) {
         let events = last_events(mem::take(&mut self.cx.events), reason);
         self.cx.core.handle(now, events, &mut self.dispatcher.output);
+        self.waits.end(&mut self.dispatcher.output.returned);
         self.dispatcher.end(actions);
     }
 }

@@ -106,7 +106,7 @@ pub trait CoreHost {
 
 /// The callers that wait for the requests of one decree.
 pub trait Callers<Answer> {
-    /// Whether the next request is a write with a timeout that was submitted at this member [V7-68].
+    /// Whether the next request was submitted at this member [V7-68].
     fn is_next_own(&self) -> bool {
         false
     }

@@ -224,7 +224,7 @@ impl DedupId<'_> {
 }
 
 /// Returns the stored answer or an error for a duplicate request, and `None` for a new request.
-pub(super) fn duplicate_outcome<T: Answer>(
+fn duplicate_outcome<T: Answer>(
     clients: &Clients,
     id: RequestId,
     fingerprint: Fingerprint,

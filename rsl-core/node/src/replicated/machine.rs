@@ -99,6 +99,8 @@ pub struct Core<A> {
     clients: RwLock<Clients>,
     /// The newest applied entries, for the streams of commands.
     recent: Recent,
+    /// Whether the warning about the memory of the keys has been given.
+    pub(super) has_outgrown_share: AtomicBool,
     saver: Mutex<Saver>,
     pub(super) leadership: Leadership,
     pub(super) last_stamp: Mutex<Option<LastStamp>>,
@@ -120,6 +122,7 @@ impl<A: ByteApplication> Core<A> {
             state: RwLock::new(State::new(application)),
             clients: RwLock::default(),
             recent: Recent::new(stream_memory),
+            has_outgrown_share: AtomicBool::new(false),
             saver: Mutex::default(),
             leadership: Leadership::default(),
             last_stamp: Mutex::default(),
@@ -165,6 +168,11 @@ impl<A: ByteApplication> Core<A> {
     /// The clients of `write_once`. A caller that also needs the state must lock the state first.
     pub fn clients(&self) -> RwLockReadGuard<'_, Clients> {
         self.clients.read()
+    }
+
+    /// The version of this build.
+    pub const fn own_version(&self) -> u32 {
+        self.traits.version
     }
 
     /// The newest applied decrees.
@@ -390,6 +398,7 @@ impl<A: ByteApplication> Core<A> {
     /// Publishes the state's progress to the node. `head` describes the batch that was just applied, and is
     /// `None` after a load.
     fn publish(&self, state: &mut State<A>, service: &ServiceState, head: Option<Head>) {
+        self.watch_key_share(service);
         let applied = &mut *service.applied.lock();
         applied.decree = state.decree;
         applied.time = state.time;

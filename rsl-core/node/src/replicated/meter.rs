@@ -68,9 +68,11 @@ impl<'a, Host: CoreHost> Meter<'a, Host> {
 
     /// Ends the batch, which had this many `requests`.
     pub(super) fn end(self, requests: u32) -> BatchTime {
-        let all = self.host.now().since(self.began_at);
+        let ended_at = self.host.now();
+        let all = ended_at.since(self.began_at);
         let commands = self.commands_from.get().map(|from| self.commands_until.get().since(from));
         BatchTime {
+            ended_at,
             requests,
             own_writes: self.own_writes.get(),
             all,

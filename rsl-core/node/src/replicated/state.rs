@@ -16,8 +16,8 @@ use super::state_check::answers::Answers;
 use super::streams::Watched;
 use super::{Batch, ByteApplication, CoreHost, Done, Notebook, Notes, ValueCheck, read_head};
 use crate::service_data::request::Head;
-use crate::service_data::rules::{TooOld, load_head_as};
-use crate::service_data::{Clients, DigestRecord, Fingerprint, Position, Rules, Time};
+use crate::service_data::rules::TooOld;
+use crate::service_data::{Clients, DigestRecord, Fingerprint, Position, Rules, SavedHead, Time};
 use crate::shared::{ServiceState, Traits};
 use crate::state_check::StoredVerdict;
 
@@ -241,21 +241,24 @@ impl<A: ByteApplication> State<A> {
         self.run = 0;
         self.decree = position.decree;
         if let Some(from) = from {
-            (self.rules, clients, self.time) = load_head_as(own_version, from)?;
+            let head = SavedHead::load(own_version, from)?;
             // Mark the store as loading first, so that `read_position` recognizes the partial state if the
             // load crashes.
             let mut notebook = Notebook::default();
             let loading =
-                notebook.notes(StoredPosition::default(), Time::default(), &Rules::default(), &clients);
+                notebook.notes(StoredPosition::default(), Time::default(), &Rules::default(), &head.clients);
             if let Some(store) = application.as_store() {
                 store.sync(loading)?;
                 self.is_given_up = false;
             }
 
             let service = host.service();
-            let mut from = Watched::new(from, &service);
-            let loaded = application.load(&mut from);
-            from.finish(loaded)?;
+            head.read_state(from, |from| {
+                let mut from = Watched::new(from, &service);
+                let loaded = application.load(&mut from);
+                from.finish(loaded)
+            })?;
+            (self.rules, clients, self.time) = (head.rules, head.clients, head.time);
             if let Some(store) = application.as_store() {
                 notebook.rewrite();
                 notebook.verdict.applied_by = service.copy_applied_by.load(Ordering::Relaxed);

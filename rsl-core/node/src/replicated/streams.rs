@@ -6,7 +6,9 @@
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use crate::service_data::compression;
 use crate::shared::ServiceState;
 
 pub(super) struct Watched<'a, T> {
@@ -73,18 +75,26 @@ impl Saver {
         }
     }
 
+    pub(super) fn compresses(&self) -> bool {
+        self.service.compresses.load(Ordering::Relaxed)
+    }
+
     /// Calls the application's `save`, and [remembers](Self::note) whether it failed. A failure of the stream
     /// `into` is not blamed on the application.
     pub(super) fn save(
         &self,
         into: &mut dyn Write,
+        compresses: bool,
         save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut into = Watched::new(into, &self.service);
-        let saved = save(&mut into);
-        if into.failure.is_none() {
-            self.note(saved.as_ref().err());
-        }
-        into.finish(saved)
+        let watched_save = |into: &mut dyn Write| {
+            let mut into = Watched::new(into, &self.service);
+            let saved = save(&mut into);
+            if into.failure.is_none() {
+                self.note(saved.as_ref().err());
+            }
+            into.finish(saved)
+        };
+        if compresses { compression::write(into, watched_save) } else { watched_save(into) }
     }
 }

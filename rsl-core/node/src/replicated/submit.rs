@@ -1,5 +1,4 @@
-//! The rules of the submitting side: which writes enter the log, which are answered at once, and which are
-//! retried.
+//! The rules of the submitting side: which time a write gets, and which writes are retried.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -7,15 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use rsl_core_protocol::types::Instant;
 
-use super::batch::{duplicate_outcome, refuse_if_evicted};
+use super::batch::refuse_if_evicted;
 use super::{ByteApplication, Core};
-use crate::service_data::clients::MAX_CLIENTS;
-use crate::service_data::{Fingerprint, Key, Kind, NoAnswer, RequestId, Time};
-use crate::shared::{Refused, ServiceState};
-
-/// The maximum number of pending requests of [`Core::submit_numbered`], which are neither executed nor
-/// aborted yet. Further callers wait for a slot.
-pub const NUMBERED_SLOTS: usize = MAX_CLIENTS;
+use crate::service_data::{Key, Kind, NoAnswer, RequestId, Time};
+use crate::shared::{Refused, ServiceState, TooEarly};
 
 /// Commands that are called within this time may share a timestamp. Computing one for each would add a tenth
 /// to the instructions of a write.
@@ -41,38 +35,6 @@ pub(super) struct Leadership {
     is_recovered: AtomicBool,
     /// The number of times that this member has stopped being the leader.
     ended_terms: AtomicU64,
-}
-
-/// The reason why a command cannot be proposed yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TooEarly {
-    /// The command needs a higher version of the set.
-    Version {
-        /// The version of the set in this member's applied state.
-        version: u32,
-        /// No member is known to lack or to forbid the needed version, so waiting may help.
-        may_rise: bool,
-        /// The lowest `max_set_version` of any member, if that is below the needed version.
-        held_at: Option<u32>,
-    },
-    /// This member has not received the clock readings of a majority.
-    Clocks,
-    /// The command has a key, and this member cannot tell which of the clocks are wrong.
-    ClocksDiffer,
-}
-
-/// The result of submitting a numbered request to a member.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Submission<Answer, Call> {
-    /// This member is not the leader.
-    NotLeader,
-    /// The new leader has not yet executed the requests of earlier leaders. Try again once it has executed
-    /// them, or is no longer the leader.
-    Recovering,
-    /// The request is a duplicate, or may be one, so it is not added to the log.
-    Known(Result<Answer, NoAnswer>),
-    /// The request was submitted. Holds the return value of the `submit` closure.
-    Submitted(Call),
 }
 
 impl<A: ByteApplication> Core<A> {
@@ -120,32 +82,25 @@ impl<A: ByteApplication> Core<A> {
         service: &ServiceState,
         clocks: impl FnOnce() -> (Time, Instant),
     ) -> Result<(Kind, Time), TooEarly> {
-        let version = self.version();
-        if needs > version {
-            let held_at = service.max_set_version().filter(|max| needs > *max);
-            let may_rise = held_at.is_none()
-                && needs <= self.traits.version
-                && service.lowest_version.lock().is_none_or(|lowest| needs <= lowest);
-            return Err(TooEarly::Version { version, may_rise, held_at });
-        }
-
+        self.check_version(needs, service)?;
         let (own, now) = clocks();
         let wall = own.system();
         if let Some(time) = self.shared_stamp(needs, kind, wall) {
             return Ok((kind, time));
         }
-        let clock = service.clock.lock().ok_or(TooEarly::Clocks)?;
-        let time = clock.time_for_request(own, now);
-        let Kind::Keyed(key) = kind else {
+        let (kind, time) = service.stamp(kind, own, now)?;
+        if !matches!(kind, Kind::Keyed(_)) {
             *self.last_stamp.lock() = Some(LastStamp { time, readings: wall..wall + STAMP_LIFETIME });
-            return Ok((kind, time));
-        };
-        let key = key.written_at(
-            time,
-            clock.latest(time, now).ok_or(TooEarly::ClocksDiffer)?,
-            service.applied.lock().time,
-        );
-        Ok((Kind::Keyed(key), time))
+        }
+        Ok((kind, time))
+    }
+
+    /// Checks that the set has the version that a command `needs`.
+    ///
+    /// # Errors
+    /// [`TooEarly::Version`].
+    pub fn check_version(&self, needs: u32, service: &ServiceState) -> Result<(), TooEarly> {
+        service.check_version(needs, self.version(), self.traits.version)
     }
 
     /// Creates the idempotency key for a request that is about to be submitted.
@@ -153,63 +108,68 @@ impl<A: ByteApplication> Core<A> {
         Key { hash, retention, memory, turned_back: self.clients().keys.turned_back(), request: None }
     }
 
-    /// The fingerprint that distinguishes a repeat of this command from a different command.
-    pub fn fingerprint(&self, command: &[u8]) -> Fingerprint {
-        super::state::fingerprint_of::<A>(self.traits)(command)
-    }
-
-    /// Calls `submit` if this [`Kind::Numbered`] request may be proposed. The request is identified by its id
-    /// and [`fingerprint`](Self::fingerprint). The caller must hold one of the [`NUMBERED_SLOTS`].
-    /// `is_leader` must be false while a call of [`end_term`](Self::end_term) is pending, because the core is
-    /// then still in an earlier term.
-    ///
-    /// The leader must not propose a retry from an evicted client, because every member would execute it
-    /// again. If the original request was executed here, `clients` detects the retry. Otherwise the original
-    /// is still pending and holds a slot. The slot limit then ensures that the client is not evicted before
-    /// the retry is executed.
-    pub fn submit_numbered<Call>(
+    /// Makes `key` fail as a new one while the table fills this member's share of its memory. A lower
+    /// `Key::memory` would make all members drop stored answers, but with none the request can only be a
+    /// repeat [V7-62]. `clocks` is as for [`admit`](Self::admit).
+    pub fn within_share(
         &self,
-        (id, fingerprint): (RequestId, Fingerprint),
-        is_leader: bool,
-        submit: impl FnOnce() -> Call,
-    ) -> Submission<A::Answer, Call> {
-        if !is_leader {
-            return Submission::NotLeader;
+        key: Key,
+        service: &ServiceState,
+        clocks: impl FnOnce() -> (Time, Instant),
+    ) -> Key {
+        let Some(share) = service.checks().key_share else { return key };
+        if self.clients().keys.memory() < share {
+            return key;
         }
-        // The lock keeps execution from advancing between the check and the submission.
-        let clients = self.clients();
-        if !self.is_recovered() {
-            return Submission::Recovering;
-        }
-        if let Some(outcome) = duplicate_outcome(&clients, id, fingerprint) {
-            return Submission::Known(outcome);
-        }
-        if let Some(refusal) = refuse_if_evicted(id, clients.forgotten_up_to(id.client)) {
-            return Submission::Known(Err(refusal));
-        }
-        Submission::Submitted(submit())
+        let (own, now) = clocks();
+        let time = service.time(own, now).unwrap_or_else(|| service.applied.lock().time);
+        if self.clients().keys.fills(share, time) { Key { memory: 0, ..key } } else { key }
     }
 
-    /// Starts a write that will be forwarded to the leader, and returns its retry state. `timeout` covers all
-    /// attempts.
+    /// The bytes that the answer of a write with `key` may add to a table that has a share of the memory.
+    /// [`within_share`](Self::within_share) does not see them while the write is open [V7-62].
+    pub fn expected_answer(&self, key: &Key, service: &ServiceState) -> Option<u64> {
+        /// The guess before the first answer.
+        const LONG_ANSWER: u64 = 16 << 10;
+        let may_add = key.memory > 0 && service.checks().key_share.is_some();
+        may_add.then(|| self.clients().keys.longest_answer().unwrap_or(LONG_ANSWER))
+    }
+
+    /// Warns once when the table has grown well beyond this member's share, as by the writes of other
+    /// members.
+    pub(super) fn watch_key_share(&self, service: &ServiceState) {
+        let Some(share) = service.checks().key_share else { return };
+        let memory = self.clients().keys.memory();
+        if memory < share {
+            self.has_outgrown_share.store(false, Ordering::Relaxed);
+        } else if memory > share + share / 4 && !self.has_outgrown_share.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                alert = true,
+                see = "docs/RECOVERY.md#the-keys-need-more-memory",
+                memory,
+                share,
+                "the idempotency keys take more than their share of this member's memory limit, so it refuses new \
+                 keys: give it more memory, shorten the retention, or set key_memory"
+            );
+        }
+    }
+
+    /// Checks a write before it is submitted.
     ///
     /// # Errors
-    /// When the client was evicted from the table of clients. That must be checked here as well as in
+    /// When its client was evicted from the table of clients. That must be checked here as well as in
     /// execution, because the members may disagree on which clients were evicted before the first request of
     /// [`Kind::Checked`].
-    pub fn begin_forwarding(&self, kind: Kind, timeout: Duration) -> Result<Retries, NoAnswer> {
-        if let Kind::Checked(id) = kind
-            && let Some(refusal) = refuse_if_evicted(id, self.clients().forgotten_up_to(id.client))
-        {
-            return Err(refusal);
-        }
-        Ok(Retries { is_deduplicated: kind != Kind::Command, timeout, may_be_executed: false })
+    #[inline]
+    pub fn check_client(&self, kind: Kind) -> Result<(), NoAnswer> {
+        let Kind::Checked(id) = kind else { return Ok(()) };
+        refuse_if_evicted(id, self.clients().forgotten_up_to(id.client)).map_or(Ok(()), Err)
     }
 }
 
 impl Kind {
-    /// The kind of a write that is forwarded to the leader.
-    pub fn forwarded(id: Option<RequestId>) -> Kind {
+    /// The kind of a write without a key.
+    pub fn of_write(id: Option<RequestId>) -> Kind {
         id.map_or(Kind::Command, Kind::Checked)
     }
 }
@@ -259,6 +219,13 @@ pub struct Retries {
 }
 
 impl Retries {
+    /// Begins a write of this kind. `timeout` covers all attempts.
+    #[must_use]
+    #[inline]
+    pub const fn new(kind: Kind, timeout: Duration) -> Retries {
+        Retries { is_deduplicated: !matches!(kind, Kind::Command), timeout, may_be_executed: false }
+    }
+
     /// Returns the timeout for the next attempt. `elapsed` is the time since the write began.
     pub const fn time_left(&self, elapsed: Duration) -> Duration {
         self.timeout.saturating_sub(elapsed)
@@ -329,7 +296,7 @@ mod tests {
         let (slow, fast, now) = (Time(YEAR), Time(2 * YEAR), Instant(0));
         let id = RequestId { client: 1, number: 1 };
         for (own, other) in [(slow, fast), (fast, slow)] {
-            for kind in [Kind::Command, Kind::Numbered(id), Kind::Checked(id)] {
+            for kind in [Kind::Command, Kind::Checked(id)] {
                 let (core, service) = (Core::new(Idle, None, 0), ServiceState::default());
                 let admit = |kind| core.admit((0, kind), &service, || (own, now));
                 assert_eq!(admit(kind), Err(TooEarly::Clocks));

@@ -136,19 +136,15 @@ impl Forgotten {
         let floor = from.read_u64::<LE>()?;
         let floor = has_floor.then_some(floor);
         let mut forgotten = Forgotten { last: BTreeMap::new(), floor };
-        for _ in 0..read_count(from, MAX_FORGOTTEN)? {
+        let count = from.read_u64::<LE>()?;
+        if count > MAX_FORGOTTEN as u64 {
+            return Err(io::Error::other(format!("{count} clients, at most {MAX_FORGOTTEN} are kept")));
+        }
+        for _ in 0..count {
             forgotten.add(from.read_u64::<LE>()?, from.read_u64::<LE>()?);
         }
         Ok(forgotten)
     }
-}
-
-fn read_count(from: &mut dyn Read, limit: usize) -> io::Result<u64> {
-    let count = from.read_u64::<LE>()?;
-    if count > limit as u64 {
-        return Err(io::Error::other(format!("{count} clients, at most {limit} are kept")));
-    }
-    Ok(count)
 }
 
 /// What is known about a request.
@@ -315,7 +311,7 @@ impl Clients {
         }
         let has_forgotten = self.forgotten != Forgotten::default();
         into.write_all(if has_forgotten { MAGIC_FORGOTTEN } else { MAGIC })?;
-        // No release reads more than `MAX_CLIENTS` entries from this table, and a client's fingerprint needs
+        // Release 2.0.0 reads at most `MAX_CLIENTS` entries from this table, and a client's fingerprint needs
         // an entry in addition to its answer. So the oldest fingerprints may have to be left out.
         let fingerprints = self.clients.values().filter(|known| known.fingerprint.is_some()).count();
         let mut left_out = (self.clients.len() + fingerprints).saturating_sub(MAX_CLIENTS);
@@ -360,8 +356,14 @@ impl Clients {
                 "the checkpoint was written by another kind of service, or by a later release",
             ));
         }
-        for _ in 0..read_count(from, MAX_CLIENTS)? {
+        // Any number of records is read, so that a later release can save every fingerprint. The count
+        // reserves no memory, and a wrong one fails at the end of the bytes.
+        for _ in 0..from.read_u64::<LE>()? {
             clients.read_answer(read_record_head(from)?, from)?;
+            // A member that forgot a client here would execute that client's repeat a second time.
+            if !clients.forgotten.last.is_empty() {
+                return Err(io::Error::other(format!("more than {MAX_CLIENTS} clients are remembered")));
+            }
         }
         if magic == *MAGIC_FORGOTTEN {
             clients.forgotten = Forgotten::load(from)?;

@@ -6,7 +6,7 @@ use crate::types::Decree;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Basis {
     /// A majority of the voters has this digest, and no running voter with an older build has a different
-    /// digest.
+    /// digest. Beside a witness, it is enough that no running full voter opposes it [V7-74].
     #[default]
     Majority,
     /// The digest comes from a voter that runs the given version of the service, and a newer build disagrees
@@ -15,6 +15,17 @@ pub enum Basis {
     OlderBuild(u32),
     /// The digest comes from the member whose state an operator has chosen as correct.
     Operator,
+    /// The full voters beside a witness have different digests, and none has a majority. The record judges
+    /// nobody, but keeps a member that is later alone from declaring its own digest correct [V7-74].
+    Tie,
+}
+
+impl Basis {
+    /// Whether the digest is declared correct.
+    #[must_use]
+    pub const fn decides(self) -> bool {
+        matches!(self, Basis::Majority | Basis::Operator)
+    }
 }
 
 /// A digest in the log.
@@ -43,6 +54,7 @@ impl DigestRecord {
             Basis::Majority => (0, 0),
             Basis::OlderBuild(version) => (1, version),
             Basis::Operator => (2, 0),
+            Basis::Tie => (3, 0),
         };
         let mut bytes = [self.decree.0, self.digest].map(u64::to_le_bytes).concat();
         bytes.extend([self.since, self.scheme, basis, version].map(u32::to_le_bytes).as_flattened());
@@ -65,6 +77,7 @@ impl DigestRecord {
             0 => Basis::Majority,
             1 => Basis::OlderBuild(version),
             2 => Basis::Operator,
+            3 => Basis::Tie,
             _ => return None,
         };
         let decree = Decree(u64::from_le_bytes(*decree));

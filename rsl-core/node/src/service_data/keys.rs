@@ -124,6 +124,21 @@ impl Keys {
         self.has_request_hashes
     }
 
+    /// The memory that the table takes.
+    pub(crate) const fn memory(&self) -> u64 {
+        self.table.memory()
+    }
+
+    /// The length of the longest recent answer, if the table has had one.
+    pub(crate) const fn longest_answer(&self) -> Option<u64> {
+        self.table.longest_answer
+    }
+
+    /// Whether the keys that have not expired at `time` take at least `share` bytes.
+    pub(crate) fn fills(&self, share: u64, time: Time) -> bool {
+        self.table.live_memory(self.clock(time)) >= share
+    }
+
     pub(crate) const fn turned_back(&self) -> u64 {
         self.ahead
     }

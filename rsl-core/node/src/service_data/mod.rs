@@ -12,6 +12,7 @@
 //! | `unreadable` | the words that mark a command that this build cannot decode |
 
 pub(crate) mod clients;
+pub(crate) mod compression;
 mod digest_record;
 mod fingerprint;
 mod keys;
@@ -26,7 +27,7 @@ pub use self::fingerprint::Fingerprint;
 pub use self::keys::KEY_COST;
 pub(crate) use self::keys::{KeyedCommand, PREFETCHED_KEYS};
 pub use self::request::{BadRequest, Key, Kind, Request, RequestHash, RequestId, TIMEKEEPING, Time};
-pub use self::rules::{Rules, load_head, saved_by};
+pub use self::rules::{Rules, SavedHead, load_head, saved_by};
 pub use self::time_search::{Dating, TimePlace, TimeSearch};
 pub use self::unreadable::{UNREADABLE_COMMAND, cure_of_unreadable};
 pub use crate::types::CommandPosition as Position;

@@ -112,11 +112,10 @@ pub const TIMEKEEPING: Timekeeping = Timekeeping {
 pub enum Kind {
     /// A command without duplicate detection. It is applied each time that it appears in the log.
     Command,
-    /// A command that is applied at most once. The leader does not propose it if the client was evicted from
-    /// the table of clients.
+    /// A command that is applied at most once. Only release 2.0.0 and earlier ones write it. Their leader has
+    /// not proposed it if the client was evicted from the table of clients.
     Numbered(RequestId),
-    /// Like `Numbered`, but any member may submit it. Execution checks whether the client was evicted from
-    /// the table of clients.
+    /// Like `Numbered`, but execution checks whether the client was evicted from the table of clients.
     Checked(RequestId),
     /// A command with an idempotency key. Duplicates are not applied until the key expires. The request
     /// always has a timestamp.

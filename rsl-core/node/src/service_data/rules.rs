@@ -7,7 +7,7 @@ use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 use rsl_core_protocol::types::Decree;
 use rsl_core_storage::SAVED_BY;
 
-use super::{Clients, Position, Time};
+use super::{Clients, Position, Time, compression};
 
 /// Begins the checkpoint section that holds the `Rules` and precedes the table of clients. The section is
 /// left out if the `Rules` have their default value.
@@ -39,24 +39,31 @@ impl Rules {
     }
 
     /// Like [`save`](Self::save), but also writes the version `build` if it is newer than the set's version.
-    /// Older builds then refuse to load the state.
-    pub(crate) fn save_as(&self, build: u32, into: &mut dyn Write) -> io::Result<()> {
+    /// Older builds then refuse to load the state. `is_compressed` describes the service's bytes.
+    pub(crate) fn save_as(&self, build: u32, is_compressed: bool, into: &mut dyn Write) -> io::Result<()> {
         if build > self.version {
             into.write_all(SAVED_BY)?;
             into.write_u32::<LE>(build)?;
         }
+        if is_compressed {
+            into.write_all(compression::MAGIC)?;
+        }
         self.save(into)
     }
 
-    /// Reads the `Rules` at the start of a checkpoint, and also returns a reader for the rest. `build` is
-    /// this build's version of the service.
-    fn load(from: &mut dyn Read, build: u32) -> io::Result<(Rules, impl Read)> {
+    /// Reads the `Rules` at the start of a checkpoint, and also returns whether the service's bytes are
+    /// compressed, and a reader for the rest. `build` is this build's version of the service.
+    fn load(from: &mut dyn Read, build: u32) -> io::Result<(Rules, bool, impl Read)> {
         let mut magic = vec![0; MAGIC.len()];
         let mut rules = Rules::default();
         let mut saved_by = 0;
         from.read_exact(&mut magic)?;
         if magic == SAVED_BY {
             saved_by = from.read_u32::<LE>()?;
+            from.read_exact(&mut magic)?;
+        }
+        let is_compressed = magic == compression::MAGIC;
+        if is_compressed {
             from.read_exact(&mut magic)?;
         }
         if magic == MAGIC {
@@ -73,19 +80,43 @@ impl Rules {
             return Err(io::Error::other(OfNewerBuild { saved_by, build }));
         }
         // Unless `magic` began the rules, it belongs to the next section and is read again.
-        Ok((rules, io::Cursor::new(magic).chain(from)))
+        Ok((rules, is_compressed, io::Cursor::new(magic).chain(from)))
     }
 }
 
-/// Reads the part of a checkpoint that precedes the state of the application.
-pub fn load_head(from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
-    load_head_as(u32::MAX, from)
+/// The part of a checkpoint that precedes the state of the application.
+#[derive(Debug)]
+pub struct SavedHead {
+    /// The version of the set, and the skipped commands.
+    pub rules: Rules,
+    /// The clients and the idempotency keys.
+    pub clients: Clients,
+    /// The time of the set.
+    pub time: Time,
+    /// Whether the state of the application is compressed [V7-75].
+    pub is_compressed: bool,
 }
 
-/// Like [`load_head`], but fails if the state is too new for version `build` of the service.
-pub(crate) fn load_head_as(build: u32, from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
-    let (rules, mut rest) = Rules::load(from, build)?;
-    Clients::load(&mut rest).map(|(clients, time)| (rules, clients, time))
+impl SavedHead {
+    /// Reads the head of a checkpoint. Fails if the state is too new for version `build` of the service.
+    pub fn load(build: u32, from: &mut dyn Read) -> io::Result<SavedHead> {
+        let (rules, is_compressed, mut rest) = Rules::load(from, build)?;
+        Clients::load(&mut rest).map(|(clients, time)| SavedHead { rules, clients, time, is_compressed })
+    }
+
+    /// Lets `load` read what the application has saved. `rest` is the checkpoint after this head.
+    pub fn read_state<T>(
+        &self,
+        rest: &mut dyn Read,
+        load: impl FnOnce(&mut dyn Read) -> io::Result<T>,
+    ) -> io::Result<T> {
+        if self.is_compressed { compression::read(rest, load) } else { load(rest) }
+    }
+}
+
+/// Reads the head of a checkpoint of any version, for a caller that does not need the application's state.
+pub fn load_head(from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
+    SavedHead::load(u32::MAX, from).map(|head| (head.rules, head.clients, head.time))
 }
 
 /// The version of the build that has saved this state, if that version was higher than the set's at the time.
@@ -153,7 +184,7 @@ mod tests {
             assert_eq!(bytes, head);
             bytes.extend(b"RSLAPP01 and more");
             let mut from = &bytes[..];
-            let (loaded, rest) = Rules::load(&mut from, 7).unwrap();
+            let (loaded, _, rest) = Rules::load(&mut from, 7).unwrap();
             assert_eq!((loaded, &*io::read_to_string(rest).unwrap()), (rules, "RSLAPP01 and more"));
         }
     }
@@ -163,7 +194,10 @@ mod tests {
     fn an_older_build_refuses_what_a_newer_one_has_saved_during_an_upgrade() {
         let saved = |build| {
             let mut bytes = Vec::new();
-            Rules { version: 1, skipped: Vec::new() }.save_as(build, &mut bytes).map(|()| bytes).unwrap()
+            Rules { version: 1, skipped: Vec::new() }
+                .save_as(build, false, &mut bytes)
+                .map(|()| bytes)
+                .unwrap()
         };
         assert_eq!(saved(2), [&b"RSLAPP06\x02\0\0\0"[..], &saved(1)].concat());
         assert_eq!([1, 2].map(|build| saved_by(&mut &saved(build)[..]).unwrap()), [0, 2]);

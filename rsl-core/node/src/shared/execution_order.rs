@@ -455,7 +455,7 @@ impl ExecutionOrder {
         self.make_all_due();
         let mut notifications = std::mem::take(&mut self.due_notifications);
         notifications.extend(aborts(std::mem::take(&mut self.unsubmitted), Refused::ShuttingDown));
-        let unsent = state.request_queue.take_forwards().into_iter();
+        let unsent = state.request_queue.take_writes().into_iter();
         notifications
             .extend(unsent.map(|write| Notification::Abort(Cookie(write.token.0), Refused::NotForwarded)));
         notifications

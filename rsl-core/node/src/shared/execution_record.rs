@@ -8,8 +8,8 @@
 //! nor its lock, unless a command fails.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
 use parking_lot::Mutex;
@@ -31,6 +31,7 @@ pub(crate) struct ExecutionRecord {
     end_of_start: AtomicU64,
     /// The decree at which the application failed before the last restart, or 0.
     failed_at: AtomicU64,
+    failed_in: OnceLock<Unfinished>,
     file: Mutex<NoteFile>,
 }
 
@@ -164,11 +165,17 @@ impl ExecutionRecord {
 
     /// Durably records the command in which the application has failed, and stops further writes of the file.
     pub(crate) fn fail(&self, unfinished: Unfinished, why: &str) {
+        self.failed_in.get_or_init(|| unfinished);
         let mut file = self.file.lock();
         file.note.unfinished = Some(unfinished);
         file.note.why = why.chars().take(4096).collect();
         self.write(&mut file, Durability::Synced);
         file.directory = None;
+    }
+
+    /// The command that [`fail`](Self::fail) has recorded in this run. It never waits for the disk.
+    pub(crate) fn failed_in(&self) -> Option<Unfinished> {
+        self.failed_in.get().copied()
     }
 
     /// Writes the last applied decree to the file. Also ends the startup phase, once the replica has executed

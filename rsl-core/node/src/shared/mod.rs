@@ -3,6 +3,7 @@
 mod apply_totals;
 mod callbacks;
 mod clocks;
+mod early;
 mod execution_order;
 mod execution_record;
 mod invariants;
@@ -18,6 +19,7 @@ mod unknown_values;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -25,19 +27,20 @@ use parking_lot::Mutex;
 pub(crate) use self::apply_totals::{ApplyTotals, BatchTime};
 pub use self::callbacks::{CallbackLock, Inside};
 pub(crate) use self::clocks::{LatestClock, MajorityClock, Offset};
+pub use self::early::{Early, TooEarly};
 pub use self::execution_order::{Due, ExecutionOrder, NextVote, Step};
 pub(crate) use self::execution_record::ExecutionRecord;
 pub use self::notification::Notification;
 pub use self::progress::Progress;
-pub(crate) use self::request_queue::Taken;
 pub use self::request_queue::{Grouping, RequestQueue, Stopwatch};
+pub(crate) use self::request_queue::{Taken, Writes};
 pub use self::result::{Cookie, Refused};
 pub use self::service::{Checks, ServiceState, Traits};
 pub use self::stored::Stored;
 pub(crate) use self::unknown_values::{MAX_UNKNOWN_NAMES, UnknownValues};
 use crate::engine::{Command, StopReason, Write};
 use crate::state_check::History;
-use crate::types::{Configuration, Decree, MemberId, SetId};
+use crate::types::{Configuration, Decree, Instant, MemberId, MemberSet, SetId};
 use crate::wire::Header;
 
 /// The part of a node that any thread may use. None of its methods waits for an event. Instead, the code that
@@ -106,16 +109,26 @@ impl NodeState {
         self.service.execution_record.close();
     }
 
-    /// Accepts a request for whichever member is primary.
+    /// Accepts a write, which waits for credit. If it is `early`, it first waits for the version or the
+    /// clocks.
     ///
     /// # Errors
-    /// Like [`RequestQueue::submit`]. Also fails while the replica has no usable state: a state that it later
-    /// copies from another member might already include the request's effect, but not its answer.
-    pub fn forward(&self, write: Write) -> Result<(), Refused> {
-        if self.progress.has_usable_state() {
-            self.request_queue.forward(write)
-        } else {
-            Err(Refused::NotForwarded)
+    /// Like [`RequestQueue::submit`], but a write with a deadline needs no primary. That one fails while the
+    /// replica has no usable state: a state that it later copies from another member might already include
+    /// the request's effect, but not its answer.
+    #[inline]
+    pub fn write(&self, write: Write, early: Option<Arc<Early>>) -> Result<(), Refused> {
+        if write.until.is_some() && !self.progress.has_usable_state() {
+            return Err(Refused::NotForwarded);
+        }
+        self.request_queue.write(write, early)
+    }
+
+    /// Records how long the execution of a decree with this many `requests` has taken, until `now`. A
+    /// `Replicated` measures that itself, in more detail.
+    pub fn note_execution(&self, now: Instant, requests: u32, took: Duration) {
+        if requests > 0 && !self.service.is_on() {
+            self.service.apply_totals.lock().add_opaque(now, requests, took);
         }
     }
 
@@ -147,7 +160,28 @@ impl NodeState {
 
     /// Returns whether other members can copy this replica's live state.
     pub(crate) fn offers_state(&self) -> bool {
-        self.stored.is_on() || self.service.is_on()
+        self.stored.is_on() || (self.service.is_on() && !self.service.is_witness())
+    }
+
+    /// Checks that this process, which is the member `own`, can be in a set with these witnesses [V7-72].
+    ///
+    /// # Errors
+    /// When it cannot, with the reason.
+    pub(crate) fn check_witnesses(&self, own: MemberId, members: &MemberSet) -> Result<(), &'static str> {
+        match members.get(own).map(|node| (node.is_witness(), self.service.is_witness())) {
+            Some((true, false)) => Err(
+                "the set lists this member as a witness, but it runs the service: start `rsl witness` instead \
+                 (see docs/SITES.md#the-witness)",
+            ),
+            Some((false, true)) => Err(
+                "this process is a witness, but the set lists a member that runs the service: a witness needs \
+                 an id of its own, with /#witness after its address (see docs/SITES.md#the-witness)",
+            ),
+            _ if members.has_witness() && (self.stored.is_on() || !self.service.is_on()) => Err(
+                "only a `Replicated` with its state in memory can have a witness (see docs/SITES.md#the-witness)",
+            ),
+            _ => Ok(()),
+        }
     }
 
     /// The value for the checksum field of a request to fetch log entries or a checkpoint. It is a

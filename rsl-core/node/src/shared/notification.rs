@@ -34,6 +34,7 @@ impl From<AbortReason> for Refused {
         match reason {
             AbortReason::NotPrimary => Refused::NotPrimary,
             AbortReason::ShuttingDown => Refused::ShuttingDown,
+            AbortReason::NotTaken => Refused::NotForwarded,
         }
     }
 }

@@ -25,6 +25,8 @@ pub struct Progress {
     taking_snapshot: AtomicBool,
     pipelining: AtomicBool,
     has_pipelined: AtomicBool,
+    holds_own_writes: AtomicBool,
+    awaits_credit: AtomicBool,
     /// When the oldest unanswered liveness check of the event loop began, in microseconds of the replica's
     /// clock. 0 if there is no such check.
     probed: AtomicU64,
@@ -182,6 +184,21 @@ impl Progress {
         if yes {
             self.note_pipelined();
         }
+    }
+
+    /// Whether writes that were submitted here wait for credit [V7-68].
+    pub fn holds_own_writes(&self) -> bool {
+        self.holds_own_writes.load(Ordering::Relaxed)
+    }
+
+    /// Whether this primary holds writes of any member, which an applied decree may release.
+    pub(crate) fn awaits_credit(&self) -> bool {
+        self.awaits_credit.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_held(&self, holds_own_writes: bool, awaits_credit: bool) {
+        self.holds_own_writes.store(holds_own_writes, Ordering::Relaxed);
+        self.awaits_credit.store(awaits_credit, Ordering::Relaxed);
     }
 
     /// Whether the set is known to have used pipelining. Each configuration begins without it, but the legacy

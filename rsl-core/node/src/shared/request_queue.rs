@@ -3,6 +3,7 @@
 
 mod invariants;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 #[cfg(not(all(test, rsl_loom)))]
@@ -17,6 +18,7 @@ use parking_lot::Mutex;
 #[cfg(all(test, rsl_loom))]
 use self::explored::Mutex;
 
+use super::Early;
 use super::result::{Cookie, Refused};
 use crate::engine::{ChangeToken, Command, Request, RequestToken, Write};
 use crate::types::{Instant, MemberSet, ProtocolVersion};
@@ -81,20 +83,43 @@ struct State {
     /// the last of these commands are in `requests`.
     waiting: Vec<Command>,
     requests: Vec<Request>,
-    /// Requests for whichever member is primary.
-    forwards: Vec<Write>,
-    /// The submission time of the oldest request in `requests`.
+    writes: Writes,
+    /// The submission time of the oldest request that only a primary accepts.
     since: Option<Instant>,
-    /// A submitter wakes the event loop when `requests` and `forwards` together hold this many items.
+    /// A submitter wakes the event loop when `requests` and `writes` together hold this many items.
     wanted: usize,
+}
+
+/// The writes of a `Replicated`, and the requests that a ported service forwards, in order of submission.
+#[derive(Debug, Default)]
+pub(crate) struct Writes {
+    pub(crate) writes: Vec<Write>,
+    /// The indexes of each call that was too early.
+    pub(crate) early: Vec<(Range<usize>, Arc<Early>)>,
+}
+
+impl Writes {
+    /// Marks the last `count` writes.
+    #[inline]
+    fn mark(&mut self, count: usize, early: Option<Arc<Early>>) {
+        if let Some(early) = early
+            && count > 0
+        {
+            self.early.push((self.writes.len() - count..self.writes.len(), early));
+        }
+    }
+
+    fn take(&mut self) -> Writes {
+        Writes { writes: take_and_reserve(&mut self.writes), early: std::mem::take(&mut self.early) }
+    }
 }
 
 /// The commands that the event loop takes from the queue in one iteration.
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
     pub(crate) commands: Vec<Command>,
-    pub(crate) forwards: Vec<Write>,
-    /// The submission time of the first request in `commands`.
+    pub(crate) writes: Writes,
+    /// The submission time of the first request that only a primary accepts.
     pub(crate) since: Option<Instant>,
 }
 
@@ -109,7 +134,7 @@ fn take_and_reserve<T>(batch: &mut Vec<T>) -> Vec<T> {
 
 impl State {
     fn count(&self) -> usize {
-        self.requests.len() + self.forwards.len()
+        self.requests.len() + self.writes.writes.len()
     }
 
     /// Removes all waiting commands and returns them in order.
@@ -211,12 +236,43 @@ impl RequestQueue {
         self.check(&state, len)?;
         state.requests.try_reserve(1).map_err(|_| Refused::QueueFull)?;
         self.queued.fetch_add(len + OVERHEAD, Ordering::Relaxed);
-        self.push(&mut state, payload, cookie, grouping);
+        state.draining = grouping == Grouping::LastDecree;
+        self.start_stopwatch(&mut state);
+        state.requests.push(Request {
+            payload,
+            token: RequestToken(cookie.0),
+            exclusive: grouping != Grouping::Batched,
+            last_decree: grouping == Grouping::LastDecree,
+        });
+        self.note_arrival(&state);
         Ok(())
     }
 
-    /// Accepts all of these requests, or none. The queue limit treats them as one request.
-    pub fn submit_all(&self, requests: Vec<(Bytes, Cookie)>) -> Result<(), Refused> {
+    /// Accepts a write. One with a deadline needs no primary.
+    pub(crate) fn write(&self, write: Write, early: Option<Arc<Early>>) -> Result<(), Refused> {
+        let len = write.payload.len() as u64;
+        let mut state = self.state.lock();
+        if write.until.is_some() {
+            self.check_forward(&state, len)?;
+        } else {
+            self.check(&state, len)?;
+            self.start_stopwatch(&mut state);
+        }
+        state.writes.writes.try_reserve(1).map_err(|_| Refused::QueueFull)?;
+        self.queued.fetch_add(len + OVERHEAD, Ordering::Relaxed);
+        state.writes.writes.push(write);
+        state.writes.mark(1, early);
+        self.note_arrival(&state);
+        Ok(())
+    }
+
+    /// Accepts all of these writes for this primary, or none. The queue limit treats them as one.
+    pub fn write_all(
+        &self,
+        requests: Vec<(Bytes, Cookie)>,
+        early: Option<Arc<Early>>,
+    ) -> Result<(), Refused> {
+        let count = requests.len();
         let lens = || requests.iter().map(|(payload, _)| payload.len() as u64);
         let size = lens().map(|len| len + OVERHEAD).sum::<u64>();
         let mut state = self.state.lock();
@@ -225,26 +281,21 @@ impl RequestQueue {
         }
         state.check()?;
         self.check_space(size.saturating_sub(OVERHEAD))?;
-        state.requests.try_reserve(requests.len()).map_err(|_| Refused::QueueFull)?;
+        state.writes.writes.try_reserve(count).map_err(|_| Refused::QueueFull)?;
         self.queued.fetch_add(size, Ordering::Relaxed);
-        for (payload, cookie) in requests {
-            self.push(&mut state, payload, cookie, Grouping::Batched);
-        }
+        self.start_stopwatch(&mut state);
+        let write = |(payload, Cookie(token))| Write { payload, token: RequestToken(token), until: None };
+        state.writes.writes.extend(requests.into_iter().map(write));
+        state.writes.mark(count, early);
+        self.note_arrival(&state);
         Ok(())
     }
 
-    fn push(&self, state: &mut State, payload: Bytes, cookie: Cookie, grouping: Grouping) {
-        state.draining = grouping == Grouping::LastDecree;
-        if state.requests.is_empty() {
+    #[inline]
+    fn start_stopwatch(&self, state: &mut State) {
+        if state.since.is_none() {
             state.since = self.stopwatch.as_ref().map(|stopwatch| stopwatch.now());
         }
-        state.requests.push(Request {
-            payload,
-            token: RequestToken(cookie.0),
-            exclusive: grouping != Grouping::Batched,
-            last_decree: grouping == Grouping::LastDecree,
-        });
-        self.note_arrival(state);
     }
 
     fn note_arrival(&self, state: &State) {
@@ -267,19 +318,8 @@ impl RequestQueue {
         self.check_space(len)
     }
 
-    /// Accepts a request that is forwarded to the primary. The replica may have any role.
-    pub(crate) fn forward(&self, write: Write) -> Result<(), Refused> {
-        let len = write.payload.len() as u64;
-        let mut state = self.state.lock();
-        self.check_forward(&state, len)?;
-        self.queued.fetch_add(len + OVERHEAD, Ordering::Relaxed);
-        state.forwards.push(write);
-        self.note_arrival(&state);
-        Ok(())
-    }
-
-    pub(crate) fn take_forwards(&self) -> Vec<Write> {
-        std::mem::take(&mut self.state.lock().forwards)
+    pub(crate) fn take_writes(&self) -> Vec<Write> {
+        self.state.lock().writes.take().writes
     }
 
     /// Accepts a valid configuration change [PROTO-101] [API-90].
@@ -311,7 +351,7 @@ impl RequestQueue {
     /// Returns everything accepted since the last call, in order.
     pub(crate) fn take(&self) -> Taken {
         let mut state = self.state.lock();
-        Taken { since: state.since, commands: state.take(), forwards: take_and_reserve(&mut state.forwards) }
+        Taken { since: state.since, commands: state.take(), writes: state.writes.take() }
     }
 
     /// Makes submitters wake the event loop once `wanted` requests are queued, and returns the number queued
@@ -388,7 +428,7 @@ impl RequestQueue {
 
     /// The number of requests that the loop has not taken yet.
     pub fn waiting(&self) -> u64 {
-        self.state.lock().requests.len() as u64
+        self.state.lock().count() as u64
     }
 
     /// The bytes of requests that are accepted, but neither executed nor aborted.

@@ -20,7 +20,7 @@ pub enum Refused {
     #[error("the replica is bootstrapped already")]
     AlreadyBootstrapped = 4,
     /// The bootstrap failed: this node is not in the set, another set was adopted, or the timeout expired.
-    #[error("the bootstrap failed (beyond loopback, the founders of a new service also need `rsl init DIR`)")]
+    #[error("the bootstrap failed (the founders of a new service also need `rsl init DIR`)")]
     BootstrapFailed = 5,
     /// An argument is invalid, for instance an empty request or one above the message limit [DEC-1].
     #[error("invalid parameter")]

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::{ApplyTotals, ExecutionRecord, MajorityClock, UnknownValues};
-use crate::format::{Repair, Repairs};
-use crate::service_data::{Basis, Kind, Position, Time};
+use crate::format::{Repair, Repairs, Unfinished};
+use crate::service_data::{Kind, Position, Time};
 use crate::state_check::Applied;
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
@@ -40,11 +40,23 @@ pub struct Checks {
     pub proves_checkpoints: bool,
     /// The version of the set must not rise above this one.
     pub max_set_version: Option<u32>,
+    /// The version of a set that has begun rises only on an operator's order.
+    pub awaits_order: bool,
+    /// The memory that this process can spare for idempotency keys, if that is less than `key_memory`.
+    pub key_share: Option<u64>,
+    /// The member has no application, and neither takes nor judges a digest [V7-72].
+    pub is_witness: bool,
 }
 
 impl Default for Checks {
     fn default() -> Checks {
-        Checks { proves_checkpoints: true, max_set_version: None }
+        Checks {
+            proves_checkpoints: true,
+            max_set_version: None,
+            awaits_order: false,
+            key_share: None,
+            is_witness: false,
+        }
     }
 }
 
@@ -62,11 +74,16 @@ pub struct ServiceState {
     pub(crate) execution_record: ExecutionRecord,
     /// Why the last load has failed.
     pub(crate) load_error: Mutex<Option<String>>,
+    /// Set if the last load has failed because a newer build has saved the state.
+    pub(crate) load_of_newer_build: Mutex<Option<String>>,
     pub(crate) unknown_values: Mutex<UnknownValues>,
-    /// Why the replica has started without a state, if its application has refused the checkpoint [HARD-374].
-    pub(crate) refusal: OnceLock<String>,
+    /// Set if the replica has started without a state, because its application has refused the checkpoint
+    /// [HARD-374].
+    pub(crate) refusal: OnceLock<()>,
     /// The lowest version of the service among the other members that this replica is connected to.
     pub(crate) lowest_version: Mutex<Option<u32>>,
+    /// This build is newer than the set, whose version rises only on an order that nobody has given.
+    pub(crate) is_upgrade_pending: AtomicBool,
     /// The lowest `max_set_version` that another member has last reported.
     pub(crate) max_set_version_of_others: Mutex<Option<u32>>,
     /// Makes the event loop send reports at once. It is set, for example, when a digest is ready or a
@@ -93,6 +110,10 @@ pub struct ServiceState {
     pub(crate) failed_save: Mutex<Option<String>>,
     /// Set if saving has failed at every peer from which the primary could copy a checkpoint.
     pub(crate) failed_save_of_others: Mutex<Option<String>>,
+    /// The setting `compress` is on, and every member can load such a checkpoint [V7-75].
+    pub(crate) compresses: AtomicBool,
+    /// This member or another one compresses its checkpoints.
+    pub(crate) set_compresses: AtomicBool,
     is_abandoned: AtomicBool,
 }
 
@@ -100,6 +121,11 @@ impl ServiceState {
     /// Whether the application is a `Replicated`.
     pub(crate) fn is_on(&self) -> bool {
         self.traits.get().is_some()
+    }
+
+    /// Whether this process is a witness.
+    pub fn is_witness(&self) -> bool {
+        self.checks().is_witness
     }
 
     /// Records that the program has asked the replica to shut down. A `Replicated` then drops its backlog and
@@ -129,17 +155,28 @@ impl ServiceState {
         self.checks().max_set_version.into_iter().chain(*self.max_set_version_of_others.lock()).min()
     }
 
-    /// Whether `max_set_version` keeps the set below the version of this build.
-    pub(crate) fn is_version_held(&self) -> bool {
-        let Some(traits) = self.traits.get() else { return false };
-        self.max_set_version().is_some_and(|max| max.max(self.applied.lock().rules.version) < traits.version)
+    pub(crate) fn is_upgrade_pending(&self) -> bool {
+        self.is_upgrade_pending.load(Ordering::Relaxed)
     }
 
-    /// Whether the version [is held](Self::is_version_held), and this member's state has risen as far as
-    /// `max_set_version` lets it.
+    /// Whether only an operator can let the set rise to the version of this build.
+    pub(crate) fn is_version_held(&self) -> bool {
+        let Some(traits) = self.traits.get() else { return false };
+        let is_below_own = |max: u32| max.max(self.applied.lock().rules.version) < traits.version;
+        self.is_upgrade_pending() || self.max_set_version().is_some_and(is_below_own)
+    }
+
+    /// Whether the version [is held](Self::is_version_held), and this member's state has risen as far as it
+    /// may.
     pub(crate) fn is_version_at_its_hold(&self) -> bool {
         let version = self.applied.lock().rules.version;
-        self.is_version_held() && self.max_set_version().is_some_and(|max| max <= version)
+        let is_at_maximum = self.max_set_version().is_some_and(|max| max <= version);
+        self.is_upgrade_pending() || (self.is_version_held() && is_at_maximum)
+    }
+
+    /// The command in which the application has failed, once the replica has ended for that.
+    pub fn failed_in(&self) -> Option<Unfinished> {
+        self.execution_record.failed_in()
     }
 
     /// Returns the decree up to which commands are not checked for unknown fields.
@@ -216,7 +253,7 @@ impl ServiceState {
         match kind {
             Kind::Digest(record) => {
                 self.applied.lock().agreement.expect(record);
-                if !matches!(record.basis, Basis::OlderBuild(_)) {
+                if record.basis.decides() {
                     self.note_readable(record.decree);
                 }
             }

@@ -49,6 +49,9 @@ pub enum StartError {
     /// The progress file cannot be read.
     #[error(transparent)]
     Progress(io::Error),
+    /// The list of members has witnesses that do not suit this process, as the text says.
+    #[error("{0}")]
+    Witness(&'static str),
 }
 
 /// The text of an error, with the entry of the runbook that says what to do.

@@ -23,7 +23,7 @@ use crate::files::{FileSettings, Files, Timer};
 use crate::shared::NodeState;
 use rsl_core_protocol::engine::{FoundingSigns, Recovered};
 use rsl_core_protocol::format::{DirectoryRecord, JournalKey, JournalMark, Progress, REPAIRS_FILE, Repairs};
-use rsl_core_protocol::types::{Ballot, Configuration, MemberSet, Node, ProtocolVersion};
+use rsl_core_protocol::types::{Ballot, Configuration, MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::{
     Directory, DirectoryError, Disk, EarlierRuns, IdentityAtStart, LockError, LogWriter, Note, Provenance,
@@ -45,6 +45,14 @@ pub trait StartTarget: RestoreTarget {
     /// The version of the set, if the directory must allow a rollback to builds of that version.
     fn way_back(&self) -> Option<u32> {
         None
+    }
+
+    /// Checks that the target, which is the member `own`, can be in a set with these members.
+    ///
+    /// # Errors
+    /// When it cannot, with the reason.
+    fn check_members(&self, _own: MemberId, _members: &MemberSet) -> Result<(), &'static str> {
+        Ok(())
     }
 
     /// Called when the application has refused a checkpoint. Returns whether the replica can start without a
@@ -200,6 +208,9 @@ impl Start<'_> {
 
         // Load the checkpoint and replay the log. A state on disk must fit that log.
         let restored = self.restore(&directory, target)?;
+        target
+            .check_members(self.node.id, &restored.recovered.voting_configuration.members)
+            .map_err(StartError::Witness)?;
         let resume = target.resume();
         if let Some(resume) = &resume {
             self.check_stored_state(resume, &restored.recovered)?;

@@ -8,6 +8,7 @@
 //! - Against the digest of a majority or of an operator's choice, the member stops serving.
 //! - Against the digest of an older build (an *objection*), nobody knows yet which is right. The newer build
 //!   keeps serving, but is not ready.
+//! - A *tie* says only that the full voters beside a witness differ, so no state is compared with it.
 
 use crate::service_data::{Basis, DigestRecord};
 use crate::types::{Decree, RareBranch};
@@ -80,7 +81,7 @@ pub(crate) struct Agreement {
     // What the log says. Execution may not have reached the decree of `expected` or `objection` yet.
     /// The newest digest in the log that a majority or an operator has declared correct.
     expected: Option<DigestRecord>,
-    /// A digest later than `expected`, from an older build that disagrees with a newer build.
+    /// A digest later than `expected`, from an older build that disagrees with a newer build, or a tie.
     objection: Option<DigestRecord>,
     /// The decree of the newest digest that was found in the log at startup. The replay takes no digests
     /// before that decree.
@@ -147,10 +148,15 @@ impl Agreement {
             .map(|record| record.digest)
     }
 
-    /// Whether the log has a digest from an older build that differs from a newer build's digest, and neither
-    /// a majority nor an operator has decided which is correct.
+    /// Whether the log has an objection or a tie, and neither a majority nor an operator has decided since
+    /// which digest is correct.
     pub(crate) const fn is_disputed(&self) -> bool {
         self.objection.is_some()
+    }
+
+    /// Whether that dispute is a tie.
+    pub(crate) fn is_tied(&self) -> bool {
+        self.objection.is_some_and(|record| record.basis == Basis::Tie)
     }
 
     /// The version of a newer build that changed this state before a rollback, unless the state has matched a
@@ -169,7 +175,7 @@ impl Agreement {
         // the member stops.
         let is_newer_build = match record.basis {
             Basis::OlderBuild(older) => self.kind.is_some_and(|kind| kind.version > older),
-            Basis::Majority | Basis::Operator => false,
+            Basis::Majority | Basis::Operator | Basis::Tie => false,
         };
         Some(Verdict { record, stops: !is_newer_build })
     }
@@ -181,7 +187,7 @@ impl Agreement {
             return;
         }
         match record.basis {
-            Basis::OlderBuild(_) => self.objection = Some(record),
+            Basis::OlderBuild(_) | Basis::Tie => self.objection = Some(record),
             Basis::Majority | Basis::Operator => {
                 self.expected = Some(record);
                 self.objection = None;
@@ -203,7 +209,7 @@ impl Agreement {
     pub(crate) fn needs_digest(&self, decree: Decree) -> DigestNeed {
         let is_of = |record: Option<DigestRecord>| record.is_some_and(|record| record.decree == decree);
         let is_first_comparison = is_of(self.expected) && self.last_compared.is_none();
-        if is_of(self.objection) || is_first_comparison {
+        if (is_of(self.objection) && !self.is_tied()) || is_first_comparison {
             DigestNeed::Required
         } else if decree <= self.newest_at_start {
             DigestNeed::Useless
@@ -238,14 +244,13 @@ impl Agreement {
         }
         // This build need not match the digest, so it is exempt. An objection decides nothing, and does not
         // count.
-        let is_objection = matches!(record.basis, Basis::OlderBuild(_));
-        if !is_objection {
+        if record.basis.decides() {
             self.last_matched_or_exempt = self.last_matched_or_exempt.max(record.decree);
         }
     }
 
     fn compare(&mut self, record: DigestRecord, digest: u64) {
-        if self.last_compared.is_some_and(|last| last.decree > record.decree) {
+        if record.basis == Basis::Tie || self.last_compared.is_some_and(|last| last.decree > record.decree) {
             return;
         }
         let previous = self.last_compared.replace(record);
@@ -262,6 +267,7 @@ impl Agreement {
                     self.contradicted.get_or_insert(record);
                 }
             }
+            Basis::Tie => {}
             Basis::Majority | Basis::Operator if is_match => self.note_match(record, previous),
             Basis::Majority | Basis::Operator => {
                 if previous.is_none() {
@@ -341,8 +347,10 @@ impl Agreement {
         for record in [self.expected, self.objection].into_iter().flatten() {
             assert!(self.is_bound_by(record), "only a digest that binds this build is compared [V7-58]");
         }
-        let decides = |record: DigestRecord| !matches!(record.basis, Basis::OlderBuild(_));
-        assert!(self.expected.is_none_or(decides), "an objection decides nothing [V7-58]");
+        assert!(
+            self.expected.is_none_or(|record| record.basis.decides()),
+            "an objection decides nothing [V7-58]"
+        );
         if let Some((decided, objection)) = self.expected.zip(self.objection) {
             assert!(decided.decree < objection.decree, "a deciding digest ends an earlier objection [V7-58]");
         }

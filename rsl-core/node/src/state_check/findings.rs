@@ -47,6 +47,17 @@ impl Finding {
         Finding { subject, difference, first: None, stops: true, dropped: Vec::new() }
     }
 
+    /// The text for the probes, which anybody may read. The name of a dropped value comes from a command.
+    pub(crate) fn public_text(&self) -> String {
+        let dropped = self.dropped.iter().take(1).map(|_| "(see the log)".to_owned()).collect();
+        Finding { dropped, ..*self }.to_string()
+    }
+
+    /// Whether the applications differ, and no majority shows which one is right.
+    pub(crate) fn is_tie(&self) -> bool {
+        self.subject != Subject::Requests && matches!(self.difference, Difference::Undecided(..))
+    }
+
     /// Whether this finding makes the replica not ready.
     pub(crate) const fn is_unready(&self) -> bool {
         self.stops && !matches!(self.difference, Difference::Theirs(..))
@@ -106,7 +117,7 @@ fn write_verdict(
     let section = "see docs/RECOVERY.md#a-state-contradicts-the-log";
     write!(f, "this replica has another state after decree {} than ", verdict.record.decree)?;
     match verdict.record.basis {
-        Basis::Majority => write!(f, "the members have agreed on"),
+        Basis::Majority | Basis::Tie => write!(f, "the members have agreed on"),
         Basis::Operator => write!(f, "the member that an operator has chosen"),
         Basis::OlderBuild(version) => {
             write!(

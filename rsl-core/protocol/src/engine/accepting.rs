@@ -219,7 +219,7 @@ impl Engine {
     fn refuse_candidate(&mut self, from: &Origin, prepare: Position, newest: Newest) {
         let has_low_ballot = prepare.ballot < self.cx.promised;
         if !has_low_ballot {
-            self.leadership.on_refused_candidate();
+            self.leadership.on_refused_candidate(&self.cx);
         }
         // Without pipelining, a candidate that is exactly one decree behind gets no answer. A refusal would
         // end its candidacy, although it may still win with the other members [HARD-326].

@@ -159,7 +159,7 @@ impl Bootstrapping {
         }
         call.resend_at = cx.now + BOOTSTRAP_INTERVAL;
         if bootstrapped || cx.now >= call.expires_at {
-            if !bootstrapped && cx.settings.needs_mark(&call.members) {
+            if !bootstrapped && cx.settings.is_new_service {
                 tracing::warn!(
                     "Bootstrap has timed out. A new set also needs `rsl init DIR` for the member directory of each founder \
                      (see docs/RECOVERY.md#a-member-asks-for-rsl-init)"

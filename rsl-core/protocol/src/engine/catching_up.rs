@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::claims::{Claim, Subject};
 use super::context::Role;
 use super::core::Engine;
-use super::effect::{Apply, Effect, FetchId, StopReason};
+use super::effect::{Apply, Destination, Effect, FetchId, StopReason};
 use super::input::{FetchOutcome, Origin, SaveOutcome};
 use super::leadership::Reason;
 use super::learner::{FetchEnd, Learned, Retry, RoundOutcome, Source};
@@ -30,6 +30,14 @@ impl Engine {
         let learn_address = SocketAddrV4::new(*from.address.ip(), peer.learn_port());
         self.checkpoints.copy_wanted_checkpoint(&self.cx, &mut self.out, learn_address, &response.log);
         let source = Source { member: header.member, learn_address, log: response.log };
+        if self.cx.lacks_state && self.cx.settings.is_new_service {
+            self.learner.distances.ask(
+                &self.cx,
+                &mut self.out,
+                header.member,
+                Destination::Peer(header.member),
+            );
+        }
         let current = self.cx.accepted.position();
         // The answer is stale if this replica has accepted another vote since it asked.
         if !response.query.is_same(&current) {
@@ -37,6 +45,8 @@ impl Engine {
         }
         match self.cx.role {
             Role::Primary | Role::Inactive => {}
+            // A witness has asked only for the checkpoints, and a fetch would delay its acknowledgements.
+            Role::Secondary if self.cx.settings.is_witness => {}
             Role::Secondary | Role::Preparing => {
                 // If the member is exactly one decree ahead, fetch that vote without a status round.
                 let is_one_ahead = header.decree.follows(current.decree) && header.ballot >= current.ballot;

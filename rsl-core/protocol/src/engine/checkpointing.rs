@@ -3,13 +3,15 @@
 //! The cycle is: a log file fills up or a timer expires, the next vote starts a new file, and a checkpoint of
 //! the decree before that file lets the older files be deleted. A secondary *saves* the checkpoint, which
 //! usually pauses its application, so the secondaries take turns (`turns.rs`). A primary *copies* it from a
-//! secondary instead (`copying.rs`). `offers.rs` says which files the other members may fetch.
+//! secondary instead (`copying.rs`), and so does a witness in every role. `offers.rs` says which files the
+//! other members may fetch.
 //!
 //! A client request can ask for a checkpoint too. The application then *pauses* after that request's decree,
 //! until the engine tells it to save or releases it.
 
 mod copying;
 mod offers;
+mod replay;
 mod turns;
 
 use std::collections::VecDeque;
@@ -58,6 +60,8 @@ pub(super) struct Checkpointing {
     free_space: u64,
     /// When the next time-based checkpoint is due.
     timed_checkpoint_at: Option<Instant>,
+    /// The time in `apply` until the newest checkpoint was adopted.
+    applied_at_newest: Duration,
 
     // The saves that are wanted.
     /// The save that the engine has scheduled, or that the application has requested.
@@ -142,6 +146,7 @@ impl Checkpointing {
             newest: disk.checkpoint,
             free_space: u64::MAX,
             timed_checkpoint_at,
+            applied_at_newest: Duration::ZERO,
             pending: None,
             ordered: None,
             paused_after: None,
@@ -186,15 +191,20 @@ impl Checkpointing {
     }
 
     /// Records a request for a checkpoint at `decree` or later. Automatic checkpoints are not affected.
-    pub(super) fn order(&mut self, decree: Decree) {
-        if self.newest_decree() < decree && self.is_saving_allowed {
+    pub(super) fn order(&mut self, cx: &Context, decree: Decree) {
+        if self.newest_decree() >= decree {
+            return;
+        }
+        if cx.settings.is_witness {
+            self.schedule_copy(cx, decree);
+        } else if self.is_saving_allowed {
             self.ordered = Some(decree);
         }
     }
 
     /// Like [`order`](Self::order), for an operator, whose order waits only briefly for its turn.
     pub(super) fn order_for_operator(&mut self, cx: &Context, decree: Decree) {
-        self.order(decree);
+        self.order(cx, decree);
         if self.ordered.is_none() {
             // The checkpoint exists already, or saving is not allowed.
             self.operator_waits_since = None;
@@ -331,7 +341,7 @@ impl Checkpointing {
 
     /// Returns true if the checkpoint should be postponed, because the log between the last checkpoint and
     /// decree `new_log_start` has less than half that checkpoint's size. Postponing requires free disk space
-    /// for two checkpoints [V7-64].
+    /// for two checkpoints [V7-64]. A witness waits for the whole size, because its copies cross a link.
     fn has_too_little_log(&self, cx: &Context, new_log_start: Decree) -> bool {
         if !cx.settings.spaces_checkpoints || cx.settings.stores_state {
             return false;
@@ -340,8 +350,8 @@ impl Checkpointing {
             return false;
         }
         let has_disk_space = self.free_space / 2 > self.newest_size();
-        has_disk_space
-            && cx.log.len_between(self.newest_decree().next(), new_log_start) < self.newest_size() / 2
+        let enough_log = if cx.settings.is_witness { self.newest_size() } else { self.newest_size() / 2 };
+        has_disk_space && cx.log.len_between(self.newest_decree().next(), new_log_start) < enough_log
     }
 
     /// Schedules a checkpoint if a new log file has started since the last checkpoint. A secondary saves its
@@ -360,7 +370,7 @@ impl Checkpointing {
         let decree = new_log_start.previous();
         let copies_keep_failing =
             self.copy_failures >= COPY_ATTEMPTS && cx.log.files().count() > MAX_LOG_FILES;
-        if self.copies_checkpoints(cx) && !copies_keep_failing {
+        if cx.settings.is_witness || (self.copies_checkpoints(cx) && !copies_keep_failing) {
             self.schedule_copy(cx, decree);
         } else {
             self.pending = Some(PendingSave { decree, is_explicit: false });
@@ -478,6 +488,7 @@ impl Checkpointing {
         let is_newer = self.newest.is_none_or(|newest| checkpoint.decree > newest.decree);
         if is_newer {
             self.newest = Some(checkpoint);
+            self.applied_at_newest = cx.apply_time.all;
             self.timed_checkpoint_at =
                 next_timed_checkpoint(&cx.settings, LATER_JITTER_PERCENT, prng, cx.now);
         }

@@ -29,9 +29,8 @@ impl Engine {
         if self.cx.stopped || !is_steady {
             return Concern::Everything;
         }
-        // Only a full turn sends held writes. Its timer starts anew with each turn for reads, so a stream of
-        // reads would keep them waiting [V7-68].
-        if self.forwarder.holds_writes() {
+        // Any event may bring credit, and only a full turn spends it [V7-68].
+        if self.awaits_credit() || self.forwarder.holds_writes() {
             return Concern::Everything;
         }
 

@@ -1,11 +1,13 @@
 //! The protocol state that every part of the engine reads. The parts borrow it immutably; only the methods of
 //! `Engine` change it.
 
+use std::cmp::Reverse;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::input::{ApplyTime, Origin, PeerLink};
 use super::log_book::{AcceptorState, LogBook};
+use super::rank::Priorities;
 use super::settings::Parameters;
 use super::status::PeerVote;
 use super::window::Newest;
@@ -58,6 +60,8 @@ pub(super) struct Peer {
     pub(super) node: Node,
     /// Whether the peer counts for majorities.
     pub(super) is_voting: bool,
+    /// Whether the peer runs without the service.
+    pub(super) is_witness: bool,
     /// When a long message to or from the peer last made progress.
     pub(super) long_message_progress_at: Option<Instant>,
     /// The state of the connection to the peer, as the driver last reported it.
@@ -71,6 +75,7 @@ impl Peer {
         Peer {
             node: node.clone(),
             is_voting: node.is_voting(),
+            is_witness: node.is_witness(),
             long_message_progress_at: None,
             link: None,
             vote: None,
@@ -133,6 +138,9 @@ pub(super) struct Context {
     pub(super) is_voting: bool,
     /// The number of peers that vote.
     pub(super) voting_peers: usize,
+    /// Whether any member of `configuration` is a witness.
+    pub(super) has_witness: bool,
+    pub(super) priorities: Priorities,
     /// Set if the application's state on disk is older than the checkpoint requires. This replica's
     /// acknowledgements then do not count, because the set could not be restored from its files.
     pub(super) lacks_state: bool,
@@ -195,6 +203,16 @@ impl Context {
     /// Whether this is a peer that votes.
     pub(super) fn is_voter(&self, member: MemberId) -> bool {
         self.peers.get(&member).is_some_and(|peer| peer.is_voting)
+    }
+
+    /// The peers that vote and run the service, and so can succeed a primary.
+    pub(super) fn full_voters(&self) -> impl Iterator<Item = MemberId> + '_ {
+        self.voters().filter(|member| self.is_full_voter(*member))
+    }
+
+    /// Whether this is a peer that votes and runs the service.
+    pub(super) fn is_full_voter(&self, member: MemberId) -> bool {
+        self.peers.get(&member).is_some_and(|peer| peer.is_voting && !peer.is_witness)
     }
 
     /// Returns true if `member` is a peer and the message came from that peer's IP address.
@@ -301,12 +319,13 @@ impl Context {
         period.max(MIN_HEARTBEAT_PERIOD)
     }
 
-    /// Returns how long this replica delays its election after the member `lost` is gone. Voters with lower
-    /// ids get shorter delays.
+    /// Returns how long this replica delays its election after the member `lost` is gone. Voters with higher
+    /// ranks get shorter delays, and then those with lower ids.
     pub(super) fn stagger(&self, lost: MemberId) -> Duration {
-        let lower_ids =
-            self.voters().filter(|member| *member < self.settings.member && *member != lost).count();
-        (STAGGER * u32::try_from(lower_ids).unwrap_or(u32::MAX)).min(self.election_delay)
+        let order = |member| (Reverse(self.rank_of(member)), member);
+        let own = order(self.settings.member);
+        let earlier = self.voters().filter(|member| order(*member) < own && *member != lost).count();
+        (STAGGER * u32::try_from(earlier).unwrap_or(u32::MAX)).min(self.election_delay)
     }
 
     /// Whether the current protocol version can encode this member id in an answer [HARD-13].

@@ -1,6 +1,7 @@
 //! The parts of the engine, and how the engine starts and stops.
 
 use super::acceptor::Acceptor;
+use super::admitting::Admitter;
 use super::bootstrap::Bootstrapping;
 use super::checkpointing::Checkpointing;
 use super::claims::Claims;
@@ -20,6 +21,7 @@ use super::membership::Membership;
 use super::pace::Pace;
 use super::prng::Prng;
 use super::proposer::Proposer;
+use super::rank::Priorities;
 use super::reads::ReadIndex;
 use super::recovered::Restart;
 use super::right_to_vote::Admission;
@@ -60,6 +62,7 @@ pub struct Engine {
     pub(super) pace: Pace,
     pub(super) lease: Lease,
     pub(super) forwarder: Forwarder,
+    pub(super) admitter: Admitter,
     pub(super) deferred: Deferred,
 }
 
@@ -104,6 +107,7 @@ impl Engine {
             pace: Pace::default(),
             lease: Lease::new(settings.read_lease, now),
             forwarder: Forwarder::default(),
+            admitter: Admitter::default(),
             deferred: Deferred::default(),
             cx: Context {
                 version: settings.version,
@@ -121,6 +125,8 @@ impl Engine {
                 peers: MemberMap::default(),
                 is_voting: false,
                 voting_peers: 0,
+                has_witness: false,
+                priorities: Priorities::default(),
                 lacks_state,
                 counts_without_state: false,
                 is_refuted: false,
@@ -143,7 +149,7 @@ impl Engine {
     /// Stops this replica and aborts all requests [PROTO-168]. Later calls of the engine do nothing.
     pub(super) fn shut_down(&mut self, reason: StopReason) {
         self.proposer.release_execution(&mut self.out);
-        self.proposer.abort_proposals(&mut self.out, AbortReason::ShuttingDown);
+        self.proposer.abort_proposals(&self.cx, &mut self.out, AbortReason::ShuttingDown);
         self.bootstrap.abort(&mut self.out);
         self.forwarder.shut_down();
         self.cx.stopped = true;

@@ -268,6 +268,8 @@ pub enum AbortReason {
     NotPrimary,
     /// The replica is shutting down.
     ShuttingDown,
+    /// The write has never entered a vote, so it is never executed.
+    NotTaken,
 }
 
 /// The kind of data that is fetched from another member.

@@ -19,6 +19,7 @@ use super::heartbeats::Heartbeats;
 use super::leadership::Reason;
 use super::pace::Pace;
 use super::proposer::Proposal;
+use super::proposer::TermEnd;
 use super::report::Report;
 use super::right_to_vote::Circumstances;
 use crate::types::{Ballot, Decree, MemberId, RareBranch};
@@ -232,6 +233,10 @@ impl Engine {
         let granted_lease_until = self.lease.active_grant_until(&self.cx);
         if self.leadership.pre_vote_fails(&self.cx, &self.learner) {
             RareBranch::StillLed.reached();
+        } else if let Some(until) = self.leadership.waits_for_higher_ranks(&self.cx, &self.learner) {
+            RareBranch::LeftElectionToHigherRank.reached();
+            self.leadership.set_timer(&self.cx, &self.subscription, Reason::Prevented { until });
+            return self.become_secondary();
         } else if self.is_eligible() && !self.leaves_election_to_others() && granted_lease_until.is_none() {
             // A new primary must not begin to save [XFER-40].
             self.checkpoints.cancel_automatic_save();
@@ -360,6 +365,7 @@ impl Engine {
         self.proposer.begin_term(&self.cx, &mut self.out);
         self.heartbeats = Heartbeats::default();
         self.pace = Pace::default();
+        self.admitter.begin_term();
         self.checkpoints.on_promotion(&self.cx);
         match self.proposer.reproposal(&self.cx, &self.window, freshest) {
             Ok(vote) => self.propose(vote, Proposal::default()),
@@ -416,6 +422,9 @@ impl Engine {
         }
         if let Some(HandoverRequest { successor, cause }) = self.handover.take_request() {
             if successor == self.cx.settings.member {
+                if cause == Cause::Ordered && self.cx.role == Role::Primary {
+                    self.handover.claims.keep_lead(&self.cx);
+                }
                 self.out.ask_for_leadership(&self.cx, Named::TransferRequest);
             } else {
                 self.hand_over_to(successor, cause);
@@ -427,27 +436,36 @@ impl Engine {
         }
     }
 
+    /// Hands over to `member`. An ordered handover first waits for the requests that are held here.
+    pub(super) fn hand_over_to(&mut self, member: MemberId, cause: Cause) {
+        if cause != Cause::Automatic && !self.handover.is_catching_up() {
+            self.end_term_after_held(TermEnd::HandOver(member, cause));
+        } else {
+            self.begin_handover(member, cause);
+        }
+    }
+
     /// Begins a handover. An ordered one first lets `member` catch up, if heartbeats can report its progress.
     /// Any other holds back the requests at once.
-    pub(super) fn hand_over_to(&mut self, member: MemberId, cause: Cause) {
+    pub(super) fn begin_handover(&mut self, member: MemberId, cause: Cause) {
         if !self.handover.may_begin(&self.cx, &self.proposer, member) {
             return;
         }
         // Heartbeats travel in the primary cookie, which version 1 lacks.
         let sends_heartbeats = self.cx.version.has_primary_cookie() && self.proposer.should_signal_liveness();
-        if cause == Cause::Ordered && sends_heartbeats {
-            self.handover.begin_catch_up(&self.cx, member);
+        if cause != Cause::Automatic && sends_heartbeats {
+            self.handover.begin_catch_up(&self.cx, member, cause);
             // The successor answers heartbeats even if it has not asked for them.
             self.heartbeats.on_subscribe(&self.cx, member);
         } else if self.cx.has_recent_ack(member) && !self.handover.is_catching_up() {
             let round_trip = Duration::ZERO;
-            self.hold_for(member, round_trip);
+            self.hold_for(member, cause, round_trip);
         }
     }
 
     /// Holds back the requests and gives up the lease, so that `successor` can be elected.
-    pub(super) fn hold_for(&mut self, successor: MemberId, round_trip: Duration) {
-        self.handover.hold(&self.cx, successor, round_trip);
+    pub(super) fn hold_for(&mut self, successor: MemberId, cause: Cause, round_trip: Duration) {
+        self.handover.hold(&self.cx, successor, cause, round_trip);
         self.give_up_lease();
     }
 

@@ -10,12 +10,11 @@
 //! A primary that steps down voluntarily tells each sender which batches it has not proposed. Those batches
 //! can safely go to the next primary.
 //!
-//! Under [overload], the member holds requests back, and refuses those that would come too late.
+//! Requests without [credit](super::credit) wait at the member, which refuses those that would come too late.
 
-mod overload;
 mod recognition;
-mod steps;
-mod trips;
+mod sending;
+mod window;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -23,33 +22,55 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use self::overload::{Allowance, Demand, Overload};
 use self::recognition::Occurrences;
+use self::window::Window;
 use super::context::{Context, Role, Term, is_due};
+use super::credit::Lateness;
 use super::effect::{Destination, RequestToken};
 use super::emitter::Emitter;
 use super::proposer::Proposer;
 use super::subscription::Subscription;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
-use crate::wire::{BatchId, Forward, Named, Placement};
+use crate::wire::{BatchTiming, Named, Placement};
 
 /// The shortest time between two searches for expired requests.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(5);
-/// The bytes that each request adds to the size of a batch, beside its payload.
-const REQUEST_OVERHEAD: usize = 8;
 /// Up to this many bytes, the time of a message or a commit hardly depends on its size.
 const SMALL_BYTES: usize = 32 << 10;
 
-/// A request to forward to the current primary.
+/// A write of the application, which waits for credit.
 #[derive(Debug)]
 pub struct Write {
     /// The request. It has at least one byte, and is within the message limit.
     pub payload: Bytes,
     /// Identifies the request. If this replica executes the request, the engine hands the token back with
-    /// that execution. Otherwise it returns the token in [`Output::returned`](super::Output::returned).
+    /// that execution. Otherwise it returns the token in [`Output::returned`](super::Output::returned), or
+    /// aborts it if the write has no deadline.
     pub token: RequestToken,
-    /// When the caller stops waiting for an answer.
-    pub until: Instant,
+    /// Until this time, the write goes to whichever member is primary. Without a deadline, it is only for
+    /// this replica's present term as primary.
+    pub until: Option<Instant>,
+}
+
+/// A write with a deadline.
+#[derive(Debug)]
+struct Timed {
+    payload: Bytes,
+    token: RequestToken,
+    since: Instant,
+    until: Instant,
+    /// Its place among all writes of this member.
+    number: u64,
+}
+
+impl Timed {
+    fn timeout(&self) -> Duration {
+        self.until.since(self.since)
+    }
+
+    fn with_fate(self, fate: Fate) -> (Write, Fate) {
+        (Write { payload: self.payload, token: self.token, until: Some(self.until) }, fate)
+    }
 }
 
 /// The reason why a [`Write`] ended without a result.
@@ -67,19 +88,31 @@ pub enum Fate {
 #[derive(Debug)]
 struct Batch {
     /// The requests of the batch. An entry is `None` once its caller has stopped waiting.
-    writes: Vec<Option<Write>>,
+    writes: Vec<Option<Timed>>,
     /// The payload of each entry of `writes`. It outlasts its caller, because a resent batch must not change.
     payloads: Vec<Bytes>,
     /// The checksum of each payload. The list is empty until another caller's request is committed.
     checksums: Vec<u64>,
     /// The last decree that this replica knew to be committed when it first sent the batch.
     committed_before_send: Decree,
-    /// Whether the primary is known to have received the batch.
-    is_confirmed: bool,
+    sent_at: Instant,
+    /// The size of the batches that were unconfirmed when this one was sent, with its own.
+    unconfirmed_bytes: u64,
+    bytes: u64,
+    /// What the primary needs to schedule the batch. `None` if it gets the batch without a message.
+    timing: Option<BatchTiming>,
+    /// When the primary has confirmed that it has the batch.
+    confirmed_at: Option<Instant>,
     /// Whether the batch was sent more than once.
     was_resent: bool,
     /// Where the primary has proposed the batch, once its `ForwardPlaced` message has arrived.
     place: Option<Place>,
+}
+
+impl Batch {
+    const fn is_confirmed(&self) -> bool {
+        self.confirmed_at.is_some()
+    }
 }
 
 /// The position of a batch in the log.
@@ -88,12 +121,13 @@ struct Place {
     decree: Decree,
     /// The index of the batch's first request among the requests of that decree.
     first_index: usize,
+    known_at: Instant,
 }
 
 /// One request of a batch that the forwarder no longer tracks.
 struct RemovedRequest {
     /// `None` if the caller has stopped waiting.
-    write: Option<Write>,
+    write: Option<Timed>,
     /// Whether a request with the same bytes was committed after the batch was sent.
     may_be_committed: bool,
 }
@@ -102,13 +136,15 @@ struct RemovedRequest {
 #[derive(Debug, Default)]
 pub(super) struct Forwarder {
     /// The requests that wait to be sent to a primary.
-    waiting: VecDeque<Write>,
+    waiting: VecDeque<Timed>,
     /// The batches of requests that were forwarded to the primary of `term`, keyed by batch number.
     sent: BTreeMap<u64, Batch>,
     /// The term of the batches in `sent`. It lags behind the replica's term until their outcome is final.
     term: Term,
     /// The number of the last batch of `term`. The first batch has number 1.
     last_number: u64,
+    /// The primary has placed or refused the batches up to this number.
+    settled_through: u64,
     /// The term whose primary has reported that it accepts no more forwarded requests.
     ended_term: Option<Term>,
     /// When the unconfirmed batches are sent again.
@@ -125,22 +161,26 @@ pub(super) struct Forwarder {
     returned: Vec<(Write, Fate)>,
     /// Whether requests have arrived since the last call of `run`.
     has_new_writes: bool,
-    overload: Overload,
+    /// Whether a live primary has left requests waiting in the last turn.
+    is_held: bool,
+    window: Window,
+    lateness: Lateness,
 }
 
 impl Forwarder {
-    pub(super) fn add(&mut self, cx: &Context, writes: Vec<Write>) {
-        let mut last_deadline = cx.now;
-        for write in &writes {
-            last_deadline = last_deadline.max(write.until);
-            if self.expires_at.is_none_or(|expires_at| write.until < expires_at) {
-                self.expires_at = Some(write.until);
-            }
+    #[inline]
+    pub(super) fn add(
+        &mut self,
+        cx: &Context,
+        payload: Bytes,
+        token: RequestToken,
+        until: Instant,
+        number: u64,
+    ) {
+        if self.expires_at.is_none_or(|expires_at| until < expires_at) {
+            self.expires_at = Some(until);
         }
-        if cx.settings.limits_overload {
-            self.overload.on_arrival(writes.len(), last_deadline.since(cx.now));
-        }
-        self.waiting.extend(writes);
+        self.waiting.push_back(Timed { payload, token, since: cx.now, until, number });
         self.has_new_writes = true;
     }
 
@@ -148,14 +188,32 @@ impl Forwarder {
         !self.waiting.is_empty() || !self.sent.is_empty()
     }
 
-    /// Whether the limit for an overload keeps requests waiting.
-    pub(super) fn holds_writes(&self) -> bool {
-        self.overload.is_limiting() && !self.waiting.is_empty()
+    /// Whether requests of an earlier term may have to be sent again, ahead of all later writes.
+    pub(super) fn awaits_fence(&self, cx: &Context) -> bool {
+        self.term != cx.term() && self.has_writes()
     }
 
-    /// Called when the time in `apply` has grown.
-    pub(super) fn on_applied(&mut self, cx: &Context) {
-        self.overload.trips.steps.note(cx, cx.apply_time.longest_step);
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Whether requests wait although there is a live primary.
+    pub(super) fn holds_writes(&self) -> bool {
+        self.is_held && self.has_waiting()
+    }
+
+    /// The time in `apply` from a commit to its answers.
+    pub(super) fn lag(&self, cx: &Context) -> Duration {
+        self.lateness.lag(cx)
+    }
+
+    pub(super) const fn set_held(&mut self, is_held: bool) {
+        self.is_held = is_held;
+    }
+
+    /// Fails the requests that were never sent.
+    pub(super) fn give_up_waiting(&mut self) {
+        self.returned.extend(self.waiting.drain(..).map(|write| write.with_fate(Fate::NotTaken)));
     }
 
     /// Forgets a batch, and returns its requests in order.
@@ -183,7 +241,7 @@ impl Forwarder {
     fn fail_batch(&mut self, number: u64, fate: Fate) {
         for request in self.remove(number) {
             if let Some(write) = request.write {
-                self.returned.push((write, fate));
+                self.returned.push(write.with_fate(fate));
             }
         }
     }
@@ -193,14 +251,14 @@ impl Forwarder {
     fn expire(&mut self, now: Instant, fate_of_unsent: Fate) {
         for write in mem::take(&mut self.waiting) {
             if write.until <= now {
-                self.returned.push((write, fate_of_unsent));
+                self.returned.push(write.with_fate(fate_of_unsent));
             } else {
                 self.waiting.push_back(write);
             }
         }
         for entry in self.sent.values_mut().flat_map(|batch| &mut batch.writes) {
             if let Some(write) = entry.take_if(|write| write.until <= now) {
-                self.returned.push((write, Fate::Unknown));
+                self.returned.push(write.with_fate(Fate::Unknown));
             }
         }
 
@@ -212,7 +270,7 @@ impl Forwarder {
     /// Forgets the batches whose callers have all stopped waiting. A batch that has not reached the primary
     /// is kept, because the primary accepts batches only in order.
     fn forget_abandoned(&mut self) {
-        let is_abandoned = |batch: &Batch| batch.is_confirmed && batch.writes.iter().all(Option::is_none);
+        let is_abandoned = |batch: &Batch| batch.is_confirmed() && batch.writes.iter().all(Option::is_none);
         for number in self.numbers_where(is_abandoned) {
             self.remove(number);
         }
@@ -220,18 +278,17 @@ impl Forwarder {
 
     /// The numbers of the batches that the primary may not have received, newest first.
     fn unconfirmed(&self) -> impl Iterator<Item = u64> + '_ {
-        self.sent.iter().rev().take_while(|(_, batch)| !batch.is_confirmed).map(|(number, _)| *number)
-    }
-
-    fn has_room(&self, cx: &Context) -> bool {
-        self.unconfirmed().count() < cx.settings.limits.forwarded_batches
+        self.sent.iter().rev().take_while(|(_, batch)| !batch.is_confirmed()).map(|(number, _)| *number)
     }
 
     /// Marks this batch and all earlier ones as received, because the primary accepts batches only in order.
-    fn confirm_through(&mut self, number: u64) {
-        let unconfirmed = self.sent.range_mut(..=number).rev().take_while(|(_, batch)| !batch.is_confirmed);
+    fn confirm_through(&mut self, cx: &Context, number: u64) {
+        let unconfirmed = self.sent.range_mut(..=number).rev().take_while(|(_, batch)| !batch.is_confirmed());
         for (_, batch) in unconfirmed {
-            batch.is_confirmed = true;
+            batch.confirmed_at = Some(cx.now);
+            if batch.timing.is_some() && !batch.was_resent {
+                self.window.on_receipt(cx, batch.unconfirmed_bytes, cx.now.since(batch.sent_at));
+            }
         }
     }
 
@@ -263,10 +320,9 @@ impl Forwarder {
         }
         let can_send = self.can_send(cx, proposer, subscription);
         let may_resend = can_send && self.unconfirmed().next().is_some();
-        let resend_at = if may_resend { Some(self.resend_at) } else { None };
-        let check_at =
-            if can_send && !self.waiting.is_empty() { self.overload.next_check_at(cx) } else { None };
-        [next_run, resend_at, check_at, self.expires_at].into_iter().flatten().min()
+        let may_probe = can_send && self.has_waiting() && cx.role != Role::Primary;
+        let resend_at = if may_resend || may_probe { Some(self.resend_at) } else { None };
+        [next_run, resend_at, self.expires_at].into_iter().flatten().min()
     }
 
     /// Returns true if `run` can make progress: either another batch can be sent, or the outcome of the
@@ -283,8 +339,7 @@ impl Forwarder {
         if self.term != cx.term() {
             return self.is_term_settled(cx, proposer, subscription);
         }
-        let has_sendable_writes = !self.waiting.is_empty() && !self.overload.is_limiting();
-        has_sendable_writes && self.can_send(cx, proposer, subscription) && self.has_room(cx)
+        self.has_waiting() && self.can_send(cx, proposer, subscription) && self.has_room(cx)
     }
 
     /// Resolves the batches of an ended term, expires requests, resends unconfirmed batches, and sends new
@@ -302,11 +357,9 @@ impl Forwarder {
         if cx.stopped {
             return self.shut_down();
         }
-        if !self.overload.trips.is_idle() {
-            self.overload.trips.update(cx);
-        }
+        self.lateness.update(cx);
         if !self.has_writes() {
-            self.overload.relax(cx);
+            self.is_held = false;
             self.expires_at = None;
             return;
         }
@@ -315,9 +368,13 @@ impl Forwarder {
             self.close_term(cx);
         }
         let can_send = self.can_send(cx, proposer, subscription);
+        self.is_held &= can_send;
         if is_due(self.expires_at, cx.now) {
-            let is_held = can_send && self.overload.is_limiting();
-            self.expire(cx.now, if is_held { Fate::Busy } else { Fate::NotTaken });
+            let returned_before = self.returned.len();
+            self.expire(cx.now, if self.is_held { Fate::Busy } else { Fate::NotTaken });
+            if self.returned.len() > returned_before {
+                self.lateness.on_failure(cx.now);
+            }
             self.forget_abandoned();
         }
         if !can_send {
@@ -328,55 +385,7 @@ impl Forwarder {
         self.send_waiting(cx, out, proposer);
     }
 
-    /// Sends the waiting requests in their order, as far as there is room for them.
-    fn send_waiting(&mut self, cx: &Context, out: &mut Emitter, proposer: &mut Proposer) {
-        let throttled_len = proposer.throttled_batch_len(cx).filter(|_| cx.settings.limits_overload);
-        // The throttle counts votes, and a batch is never split across them.
-        let max_len = throttled_len.unwrap_or(u64::MAX).min(cx.vote_limit / 2);
-        let demand = Demand {
-            waiting: self.waiting.len() as u64,
-            awaits_commit: self.sent.contains_key(&self.last_number),
-            is_throttled: throttled_len.is_some(),
-        };
-        let mut allowance = self.overload.allowance(cx, demand);
-        loop {
-            while let Some(write) = self.waiting.pop_front_if(|write| write.until < allowance.min_deadline) {
-                self.overload.on_refusal();
-                self.returned.push((write, Fate::Busy));
-            }
-            if self.waiting.is_empty() || allowance.writes == 0 || !self.has_room(cx) {
-                return;
-            }
-            let count = self.next_batch_count(cx, allowance, max_len);
-            allowance.writes -= count;
-            let number = self.make_batch(cx, count);
-            self.send_batch(cx, out, proposer, number);
-        }
-    }
-
-    /// Sends the unconfirmed batches again, oldest first, if the resend timer has expired.
-    fn resend_if_due(&mut self, cx: &Context, out: &mut Emitter, proposer: &mut Proposer) {
-        // A batch is not sent again while a long message is being transmitted between this replica and the
-        // primary.
-        if !mem::take(&mut self.was_reset)
-            && let Some(primary) = cx.peers.get(&cx.promised.member)
-            && let Some(progress_at) = primary.long_message_progress_at
-        {
-            self.resend_at = self.resend_at.max(progress_at + cx.election_delay);
-        }
-        if cx.now < self.resend_at {
-            return;
-        }
-        let newest_first: Vec<u64> = self.unconfirmed().collect();
-        for number in newest_first.into_iter().rev() {
-            if let Some(batch) = self.sent.get_mut(&number) {
-                batch.was_resent = true;
-            }
-            self.send_batch(cx, out, proposer, number);
-        }
-    }
-
-    fn can_send(&self, cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
+    pub(super) fn can_send(&self, cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
         let term_is_open = self.term == cx.term() && self.ended_term != Some(self.term);
         term_is_open && self.has_live_primary(cx, proposer, subscription)
     }
@@ -437,73 +446,17 @@ impl Forwarder {
             for request in self.remove(number).into_iter().rev() {
                 let Some(write) = request.write else { continue };
                 if request.may_be_committed {
-                    self.returned.push((write, Fate::Unknown));
+                    self.returned.push(write.with_fate(Fate::Unknown));
                 } else {
                     RareBranch::ForwardedAgain.reached();
                     self.waiting.push_front(write);
                 }
             }
         }
-        self.overload.trips.on_term_closed();
+        self.window = Window::default();
         self.term = cx.term();
         self.last_number = 0;
-    }
-
-    /// The number of waiting requests that go into the next batch. The first one does, whatever its size.
-    fn next_batch_count(&self, cx: &Context, allowance: Allowance, max_len: u64) -> usize {
-        let max_bytes =
-            cx.settings.limits.forwarded_bytes.min(usize::try_from(max_len).unwrap_or(usize::MAX));
-        let mut bytes = 0;
-        let mut count = 0;
-        for write in self.waiting.iter().take(allowance.writes) {
-            bytes += REQUEST_OVERHEAD + write.payload.len();
-            if bytes > max_bytes || write.until < allowance.min_deadline {
-                break;
-            }
-            count += 1;
-        }
-        count.max(1)
-    }
-
-    /// Moves the `count` oldest waiting requests into a new batch, and returns its number.
-    fn make_batch(&mut self, cx: &Context, count: usize) -> u64 {
-        let writes: Vec<_> = self.waiting.drain(..count).map(Some).collect();
-        let payloads: Vec<Bytes> = writes.iter().flatten().map(|write| write.payload.clone()).collect();
-        self.last_number += 1;
-        if cx.settings.limits_overload {
-            let is_limiting = self.overload.is_limiting();
-            self.overload.trips.on_sent(cx, self.last_number, &payloads, is_limiting);
-        }
-        let batch = Batch {
-            writes,
-            payloads,
-            checksums: Vec::new(),
-            committed_before_send: cx.passed,
-            is_confirmed: false,
-            was_resent: false,
-            place: None,
-        };
-        self.sent.insert(self.last_number, batch);
-        self.last_number
-    }
-
-    fn send_batch(&mut self, cx: &Context, out: &mut Emitter, proposer: &mut Proposer, number: u64) {
-        let Some(batch) = self.sent.get(&number) else { return };
-        let forward = Forward { id: BatchId { run: cx.run, number }, requests: batch.payloads.clone() };
-        // The resend timer runs for the oldest unconfirmed batch.
-        let oldest_unconfirmed = self.unconfirmed().last();
-        if oldest_unconfirmed == Some(number) {
-            self.resend_at = cx.now + cx.election_delay;
-        }
-        if cx.role == Role::Primary {
-            // A primary hands the batch to its own proposer, so the batch cannot be lost.
-            self.confirm_through(number);
-            if let Some(receipt) = proposer.on_forward(cx, cx.settings.member, forward) {
-                self.on_receipt(cx, receipt);
-            }
-        } else {
-            out.send(cx, Destination::Peer(cx.promised.member), Named::Forward(cx.term_header(), forward));
-        }
+        self.settled_through = 0;
     }
 
     /// On a primary, reports on forwarded batches to their sender `member`, which may be this replica.
@@ -530,13 +483,13 @@ impl Forwarder {
             _ if !sent_in_this_term => return,
             Named::ForwardPlaced(_, placement) => self.on_placed(cx, placement),
             Named::ForwardRepeated(_, id) if id.run == cx.run => {
-                self.confirm_through(id.number);
+                self.confirm_through(cx, id.number);
                 self.forget_abandoned();
                 self.fail_unplaced_batches();
             }
             Named::ForwardRefused(_, id) if id.run == cx.run => {
-                self.confirm_through(id.number);
-                self.overload.trips.on_refused(id.number);
+                self.settle_through(cx, id.number);
+                self.lateness.on_failure(cx.now);
                 self.fail_batch(id.number, Fate::Busy);
             }
             // The message concerns the batches of another process of this member.
@@ -546,17 +499,27 @@ impl Forwarder {
         self.resend_at = cx.now + cx.election_delay;
     }
 
+    /// Frees the window up to this batch. That includes earlier ones whose receipts were lost.
+    fn settle_through(&mut self, cx: &Context, number: u64) {
+        self.confirm_through(cx, number);
+        if number > self.settled_through
+            && let Some(confirmed_at) = self.sent.get(&number).and_then(|batch| batch.confirmed_at)
+        {
+            self.window.on_settled(cx.now.since(confirmed_at));
+        }
+        self.settled_through = self.settled_through.max(number.min(self.last_number));
+    }
+
     /// Records where the primary has proposed batches of this process.
     fn on_placed(&mut self, cx: &Context, placement: Placement) {
         let Placement { decree, batches } = placement;
         for (id, first_index) in batches.into_iter().filter(|(id, _)| id.run == cx.run) {
-            self.confirm_through(id.number);
-            self.overload.trips.on_placed(id.number, decree);
+            self.settle_through(cx, id.number);
             // A committed decree has already gone to the application, without this batch's tokens.
             if decree <= cx.passed {
                 self.fail_batch(id.number, Fate::Unknown);
             } else if let Some(batch) = self.sent.get_mut(&id.number) {
-                batch.place = Some(Place { decree, first_index: first_index as usize });
+                batch.place = Some(Place { decree, first_index: first_index as usize, known_at: cx.now });
             }
         }
     }

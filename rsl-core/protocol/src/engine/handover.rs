@@ -1,27 +1,31 @@
 //! Handover: the primary transfers its leadership to a named member, the successor. The primary holds back
 //! requests until the successor has every vote, and then tells the successor to start an election. The
 //! election is an ordinary one, so a handover cannot affect what is chosen. If an operator has ordered the
-//! handover, the successor first [catches up](catch_up) while the writes continue.
+//! handover, the successor first [catches up](catch_up) while the writes continue. A member can also
+//! [claim the lead](lead_claims) by its settings.
 //!
 //! A primary also hands over to itself when a member refuses its votes because of a higher promise: it
 //! *outbids* that promise with a new ballot. The primary first gets one more vote chosen. That vote proves
 //! that the owner of the promised ballot has not won, so the new ballot deposes no other primary.
 
 mod catch_up;
+mod lead_claims;
 
 use std::time::Duration;
 
 use self::catch_up::CatchUp;
 pub(super) use self::catch_up::REPORT_INTERVAL;
+use self::lead_claims::LeadClaims;
+#[cfg(test)]
+pub(super) use self::lead_claims::spread_primary;
 use super::checkpointing::Checkpointing;
 use super::context::{Context, Role, Term, is_due};
 use super::effect::Destination;
 use super::emitter::Emitter;
 use super::pace::Throttle;
-use super::prng::Prng;
 use super::proposer::Proposer;
-use crate::types::{Decree, Instant, MemberId, MemberSet, Node, Position};
-use crate::wire::{HeartbeatResponse, Named, checksum};
+use crate::types::{Decree, Instant, MemberId, Position};
+use crate::wire::{Header, HeartbeatResponse, Named};
 
 /// How long a handover holds back requests while it waits for the successor. An ordered one adds
 /// `ROUND_TRIPS`.
@@ -35,20 +39,16 @@ const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
 const TAKE_OVER_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest pause, in election delays, before a primary again raises its ballot above a member's promise.
 const MAX_OUTBID_PAUSE_DELAYS: u32 = 8;
-/// How long a member that is preferred as primary follows the same primary before it asks for leadership.
-const STABLE_PRIMARY_TIME: Duration = Duration::from_secs(10);
-/// The delay before a member that is preferred as primary asks for leadership again, if its last request had
-/// no effect.
-const PREFERRED_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// The maximum backoff between the requests for leadership that a member sends when `spread_primary` picks it
-/// as primary. The backoff doubles after each request, because a handover may delay clients.
-const MAX_SPREAD_BACKOFF: Duration = Duration::from_secs(640);
+/// The payload of a `TakeOver` that no operator has ordered. Release 2.0.0 always sends 0.
+pub(super) const UNORDERED: u64 = 1;
 
 /// Who wants a handover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// An operator or the application. The writes may be slowed for it.
+    /// An operator or the application has named the successor. The writes may be slowed for it.
     Ordered,
+    /// A change of the members takes this primary's vote. The writes may be slowed for it too.
+    ChangeOfMembers,
     /// The library itself. It costs the clients no more than `TRANSFER_TIMEOUT`.
     Automatic,
 }
@@ -58,14 +58,6 @@ pub(super) enum Cause {
 pub(super) struct HandoverRequest {
     pub(super) successor: MemberId,
     pub(super) cause: Cause,
-}
-
-/// A request for leadership by the member that `spread_primary` picks.
-#[derive(Clone, Copy, Debug)]
-struct SpreadRequest {
-    sent_at: Instant,
-    /// How long the member waits before it asks again.
-    backoff: Duration,
 }
 
 /// The successor that a primary has announced before it stepped down.
@@ -95,38 +87,15 @@ pub(super) struct Handover {
     outbid_pause: Duration,
     /// Whether the primary has to propose another vote, even an empty one.
     needs_vote: bool,
-    /// When this replica next asks for leadership, if it is preferred as primary.
-    asks_to_lead_at: Option<Instant>,
-    last_spread_request: Option<SpreadRequest>,
-    /// When this replica was told to take over on an operator's order. It stays set during that election and
-    /// the resulting term.
-    ordered_to_lead_at: Option<Instant>,
+    pub(super) claims: LeadClaims,
     announced_successor: Option<AnnouncedSuccessor>,
-}
-
-/// The member that should lead when primaries are spread over machines: the voter with the highest hash of
-/// its id and address. The members of each set have their own addresses, so different sets choose
-/// independently. A change of the members alters the choice only if the chosen member leaves, or if a new
-/// member has a higher hash.
-pub(super) fn spread_primary(members: &MemberSet) -> Option<MemberId> {
-    let hash = |node: &&Node| {
-        let entry =
-            [node.id.as_bytes(), &node.ip.octets(), &node.rsl_port.to_le_bytes(), &node.host_name].concat();
-        // Scramble the checksum with the PRNG, because the checksum is a linear function. Otherwise sets with
-        // similar addresses would all pick the same member.
-        (Prng::new(checksum(&entry)).next_u64(), node.id)
-    };
-    members.voters().max_by_key(hash).map(|node| node.id)
-}
-
-fn is_spread_primary(cx: &Context) -> bool {
-    spread_primary(&cx.configuration.members) == Some(cx.settings.member)
 }
 
 /// The member for which the primary holds back requests, in the second phase of a handover.
 #[derive(Debug)]
 struct Successor {
     member: MemberId,
+    cause: Cause,
     gives_up_at: Instant,
     /// The time that the successor has taken to answer a heartbeat. It is zero in an automatic handover.
     round_trip: Duration,
@@ -155,7 +124,8 @@ impl Successor {
         let next_at = cx.now + TAKE_OVER_INTERVAL;
         let last_repeat_at = self.first_take_over_at + self.round_trip;
         self.repeats_at = if next_at <= last_repeat_at { Some(next_at) } else { None };
-        out.send(cx, Destination::Peer(self.member), Named::TakeOver(cx.term_header()));
+        let payload = if self.cause == Cause::Ordered { 0 } else { UNORDERED };
+        out.send(cx, Destination::Peer(self.member), Named::TakeOver(Header { payload, ..cx.term_header() }));
     }
 }
 
@@ -225,7 +195,7 @@ impl Handover {
     pub(super) fn role_changed(&mut self) {
         self.catch_up = None;
         self.successor = None;
-        self.asks_to_lead_at = None;
+        self.claims.role_changed();
         self.is_outbidding = false;
         self.needs_vote = false;
     }
@@ -258,86 +228,34 @@ impl Handover {
         Some((TRANSFER_TIMEOUT / 2).min(cx.election_delay / 2) + cx.stagger(member))
     }
 
-    /// Records when the primary told this replica to take over, which counts as an operator's order. Nothing
-    /// is recorded if the automatic choice of a primary (`spread_primary`) is this replica anyway.
-    pub(super) fn on_take_over(&mut self, cx: &Context) {
-        self.ordered_to_lead_at = if is_spread_primary(cx) { None } else { Some(cx.now) };
-    }
-
-    /// Returns true if this primary hands over to a member that asks for leadership as the preferred primary.
-    /// This primary refuses if it is preferred too, so that leadership does not bounce between the two. It
-    /// also refuses if an operator chose it, so that the automatic spreading of primaries over machines does
-    /// not undo that choice.
-    pub(super) fn yields_to_preferred(&self, cx: &Context) -> bool {
-        if cx.settings.prefers_to_lead {
-            return false;
-        }
-        if !cx.settings.spreads_primaries {
-            return true;
-        }
-        let was_chosen = self.ordered_to_lead_at.is_some() || is_spread_primary(cx);
-        !was_chosen
-    }
-
-    /// Requests leadership if this secondary is the preferred primary, has followed the current primary for
-    /// long enough, and could serve at once.
-    fn ask_if_preferred(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing) {
-        let asks_to_lead_at = *self.asks_to_lead_at.get_or_insert(cx.now + STABLE_PRIMARY_TIME);
-        if cx.now < asks_to_lead_at {
-            return;
-        }
-        let unapplied_decrees = cx.passed.0 - cx.executed.0;
-        if cx.is_refuted || unapplied_decrees > 1 || checkpoints.is_saving() {
-            return;
-        }
-
-        if cx.settings.prefers_to_lead {
-            self.asks_to_lead_at = Some(cx.now + PREFERRED_RETRY_INTERVAL);
-            return out.ask_for_leadership(cx, Named::PreferredTransferRequest);
-        }
-        self.asks_to_lead_at = Some(cx.now + STABLE_PRIMARY_TIME);
-        self.ask_if_spread_primary(cx, out);
-    }
-
-    /// Requests leadership if `spread_primary` picks this replica. The requests have a growing backoff, which
-    /// is forgotten after a while.
-    fn ask_if_spread_primary(&mut self, cx: &Context, out: &mut Emitter) {
-        let remembered =
-            self.last_spread_request.filter(|last| cx.now.since(last.sent_at) < 2 * MAX_SPREAD_BACKOFF);
-        let last_backoff = match remembered {
-            Some(last) if cx.now < last.sent_at + last.backoff => return,
-            Some(last) => last.backoff,
-            None => STABLE_PRIMARY_TIME,
-        };
-        if is_spread_primary(cx) {
-            let backoff = MAX_SPREAD_BACKOFF.min(2 * last_backoff);
-            self.last_spread_request = Some(SpreadRequest { sent_at: cx.now, backoff });
-            out.ask_for_leadership(cx, Named::PreferredTransferRequest);
-        }
-    }
-
     pub(super) fn may_begin(&self, cx: &Context, proposer: &Proposer, member: MemberId) -> bool {
-        proposer.leads(cx) && !self.holds_requests() && cx.is_voter(member)
+        proposer.leads(cx) && !self.holds_requests() && cx.is_full_voter(member)
     }
 
     /// Lets `member` catch up. A repeated order prolongs the wait, and one for another member replaces it.
-    pub(super) fn begin_catch_up(&mut self, cx: &Context, member: MemberId) {
+    pub(super) fn begin_catch_up(&mut self, cx: &Context, member: MemberId, cause: Cause) {
         match &mut self.catch_up {
-            Some(catch_up) if catch_up.member == member => catch_up.ordered_at = cx.now,
-            _ => self.catch_up = Some(CatchUp::new(cx, member)),
+            Some(catch_up) if catch_up.member == member => {
+                (catch_up.ordered_at, catch_up.cause) = (cx.now, cause)
+            }
+            _ => self.catch_up = Some(CatchUp::new(cx, member, cause)),
         }
     }
 
-    /// Handles a member's answer to a heartbeat. Returns true if it is the successor, and has caught up.
-    pub(super) fn on_report(&mut self, cx: &Context, member: MemberId, response: &HeartbeatResponse) -> bool {
-        match &mut self.catch_up {
-            Some(catch_up) if catch_up.member == member => catch_up.on_report(cx, response),
-            Some(_) | None => false,
-        }
+    /// Handles a member's answer to a heartbeat. Returns the cause of the handover if that member is the
+    /// successor, and has caught up.
+    pub(super) fn on_report(
+        &mut self,
+        cx: &Context,
+        member: MemberId,
+        response: &HeartbeatResponse,
+    ) -> Option<Cause> {
+        let catch_up = self.catch_up.as_mut().filter(|catch_up| catch_up.member == member)?;
+        catch_up.on_report(cx, response).then_some(catch_up.cause)
     }
 
     /// Holds back the requests, so that `member` can take over.
-    pub(super) fn hold(&mut self, cx: &Context, member: MemberId, round_trip: Duration) {
+    pub(super) fn hold(&mut self, cx: &Context, member: MemberId, cause: Cause, round_trip: Duration) {
         tracing::info!(%member, "leadership is handed over");
         let round_trip = round_trip.min(MAX_ROUND_TRIP);
         let gives_up_at = cx.now + TRANSFER_TIMEOUT + round_trip * ROUND_TRIPS;
@@ -348,6 +266,7 @@ impl Handover {
         self.catch_up = None;
         self.successor = Some(Successor {
             member,
+            cause,
             gives_up_at,
             round_trip,
             take_over_for: None,
@@ -388,7 +307,7 @@ impl Handover {
         self.is_outbidding && !self.needs_vote && !proposer.has_votes_in_flight()
     }
 
-    /// Advances the handover. A secondary that is preferred as primary asks for leadership. A primary either
+    /// Advances the handover. A secondary with a claim to the lead asks for it. A primary either
     /// tells its successor to take over, or abandons the handover.
     pub(super) fn advance(
         &mut self,
@@ -398,13 +317,7 @@ impl Handover {
         checkpoints: &Checkpointing,
     ) {
         if cx.role == Role::Secondary {
-            // An order to take over lapses if this replica is still a secondary after the handover's timeout.
-            if self.ordered_to_lead_at.is_some_and(|at| cx.now.since(at) >= TRANSFER_TIMEOUT) {
-                self.ordered_to_lead_at = None;
-            }
-            if cx.settings.prefers_to_lead || cx.settings.spreads_primaries {
-                self.ask_if_preferred(cx, out, checkpoints);
-            }
+            self.claims.follow(cx, out, checkpoints);
         }
         // Stop raising the ballot if the primary is draining (accepts no more requests). Raising it needs an
         // empty vote, which a draining primary never proposes, so the queued requests would be blocked for
@@ -442,7 +355,7 @@ impl Handover {
             // The `TakeOver` message may still be in transit, so invalidate it by proposing another vote.
             self.successor = None;
             self.needs_vote = true;
-            tracing::warn!(%member, "this member has not taken over: it is busy or frozen, declines to lead, or runs a release that knows no handover");
+            tracing::warn!(%member, "this member has not taken over: it is busy or frozen, or declines to lead");
         } else if !proposer.has_votes_in_flight() && acknowledged == Some(newest.decree) {
             successor.send_take_over(cx, out, is_repeat_due);
         }

@@ -4,6 +4,7 @@
 //! An idle set writes nothing to its logs while all members report that they have the newest vote and need no
 //! further vote.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::context::{Context, MIN_HEARTBEAT_PERIOD, Role};
@@ -28,6 +29,8 @@ struct Subscriber {
     forwarded_decree: Decree,
     /// Until when the primary may rely on the read lease that this member has granted.
     lease_until: Instant,
+    /// The newest heartbeat that this member has answered, and the quickest of its answers.
+    answered: Option<(Instant, Duration)>,
 }
 
 /// The primary's state for the members that subscribe to its heartbeats, during one term.
@@ -103,6 +106,8 @@ impl Heartbeats {
     ) -> bool {
         let Some(subscriber) = self.subscribers.get_mut(&member) else { return false };
         subscriber.heard_at = cx.now;
+        let (newest, quickest) = subscriber.answered.unwrap_or((response.at, Duration::MAX));
+        subscriber.answered = Some((newest.max(response.at), quickest.min(cx.now.since(response.at))));
         subscriber.durable_decree = response.durable_decree;
         subscriber.lease_until = subscriber.lease_until.max(lease_until);
         // If the members' settings differ, the shortest heartbeat period applies.
@@ -118,6 +123,20 @@ impl Heartbeats {
             self.next_at = cx.now;
         }
         true
+    }
+
+    /// The quickest answer of `member` to a heartbeat, or zero.
+    pub(super) fn round_trip_to(&self, member: MemberId) -> Duration {
+        let answered = self.subscribers.get(&member).and_then(|subscriber| subscriber.answered);
+        answered.map_or(Duration::ZERO, |(_, round_trip)| round_trip)
+    }
+
+    /// The newest heartbeat that a majority has received, and the round trip to the last member of it.
+    pub(super) fn answered_by_majority(&self, cx: &Context) -> Option<(Instant, Duration)> {
+        let voters = self.subscribers.iter().filter(|(member, _)| cx.is_voter(**member));
+        let mut answers: Vec<_> = voters.filter_map(|(_, subscriber)| subscriber.answered).collect();
+        answers.sort_unstable_by_key(|(sent_at, round_trip)| (Reverse(*sent_at), *round_trip));
+        answers.get(cx.others_needed().checked_sub(1)?).copied()
     }
 
     /// Records that the vote for `decree` contains requests forwarded by `member`.

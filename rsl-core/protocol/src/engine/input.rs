@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::effect::{AppendSeq, BootstrapToken, ChangeToken, FetchId, QuestionId, RequestToken, StopReason};
 use super::recovered::CheckpointInfo;
-use super::{Founding, FoundingSigns, ReadToken, Write};
+use super::{Founding, FoundingSigns, Priorities, ReadToken, Write};
 use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId, MemberSet};
 use crate::wire::{LogRange, Message, PrimaryCookie, StatusResponse};
@@ -20,12 +20,12 @@ use crate::wire::{LogRange, Message, PrimaryCookie, StatusResponse};
 pub struct ApplyTime {
     /// On the batches of all members.
     pub all: Duration,
-    /// On this member's writes with a timeout.
-    pub own: Duration,
-    /// What a small batch takes beside its commands, such as the commit of a store.
+    /// What a batch takes beside its commands, such as the commit of a store.
     pub per_batch: Duration,
-    /// The most that one batch since the previous report has taken.
-    pub longest_step: Duration,
+    /// The recent mean of a command of any member.
+    pub per_command: Duration,
+    /// The recent mean of a command that was submitted at this member.
+    pub per_own_command: Duration,
 }
 
 /// Identifies a connection. The driver never reuses an id while the replica runs.
@@ -148,8 +148,17 @@ pub enum Event {
     /// Another part of a long message was sent to or received from this member. The message is not complete
     /// yet.
     Traffic(MemberId),
-    /// Hands leadership over to this member. Only the primary and that member act on the event.
+    /// Hands leadership over to the member that an operator has named. Only the primary and that member act
+    /// on the event.
     HandOver(MemberId),
+    /// Like [`HandOver`](Event::HandOver), for a primary that loses its vote in a change of the members. The
+    /// library has chosen this successor, so it yields to a member with a better claim.
+    LeaveTo(MemberId),
+    /// Sets the priorities of the members [V7-71].
+    Priorities(Box<Priorities>),
+    /// Sets whether this replica is ready, as its probe reports that. Only then does it claim the lead by its
+    /// priority.
+    Ready(bool),
     /// Saves a checkpoint of this decree or a later one at this replica, unless such a checkpoint exists.
     SaveCheckpoint(Decree),
     /// Like [`SaveCheckpoint`](Event::SaveCheckpoint), but ordered by an operator. The members take turns to
@@ -161,8 +170,10 @@ pub enum Event {
     Substitutes(Option<LogRange>),
     /// Disk space is low, so the engine stops keeping log files for other members.
     DiskFull,
-    /// Forwards these requests to the current primary.
-    Forward(Vec<Write>),
+    /// New writes, in their order.
+    Writes(Vec<Write>),
+    /// Fails the writes that have not left this member, because it is about to stop.
+    GiveUpHeld,
     /// The connection to this member has closed, or was refused.
     Closed(MemberId),
     /// The connection to this member has ended, and the messages sent on it may be lost. The next message
@@ -227,7 +238,8 @@ pub enum Event {
 /// What the application or the host requests.
 #[derive(Debug)]
 pub enum Command {
-    /// Requests in the order in which they were queued. The engine aborts them if it is not primary.
+    /// Requests in the order in which they were queued. The engine aborts them if it is not primary. They
+    /// need credit only with [`CreditFor::AllRequests`](super::CreditFor).
     Replicate(Vec<Request>),
     /// Proposes a new member list, which the driver has already validated [PROTO-101]. The change is aborted
     /// if this replica is not primary.

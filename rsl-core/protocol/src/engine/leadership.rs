@@ -6,6 +6,7 @@
 //! timer and the pre-vote. The application or a primary that hands over can ask for one (a *promotion*).
 
 mod candidacy;
+mod deferral;
 mod failover;
 mod quorum_check;
 mod timer;
@@ -15,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::candidacy::Candidate;
+use self::deferral::Deferral;
 use self::quorum_check::QuorumCheck;
 use self::timer::ElectionTimer;
 use self::traffic::Traffic;
@@ -24,7 +26,7 @@ use super::emitter::Emitter;
 use super::input::Origin;
 use super::proposer::Proposer;
 use super::subscription::Subscription;
-use crate::types::{Ballot, Instant, MemberId};
+use crate::types::{Ballot, Decree, Instant, MemberId};
 use crate::wire::Prepare;
 
 pub(super) use candidacy::Candidacy;
@@ -109,6 +111,8 @@ pub(super) struct Leadership {
     closed: BTreeSet<MemberId>,
     /// The primary that this replica has heard from while catching up, when it gets no heartbeats.
     live_primary: Option<LivePrimary>,
+    /// Set while this replica leaves an election to members with higher ranks.
+    deferral: Option<Deferral>,
 }
 
 impl Leadership {
@@ -131,9 +135,8 @@ impl Leadership {
 
     /// Requests an immediate election, with retries until the time `timeout` has passed [PROTO-122].
     pub(super) fn attempt_promotion(&mut self, cx: &Context, timeout: Duration) {
-        let is_listed_as_voter = cx.configuration.members.voters().any(|node| node.id == cx.settings.member);
-        let is_non_voting_member = cx.is_member() && !is_listed_as_voter;
-        if is_non_voting_member {
+        let own = cx.configuration.members.get(cx.settings.member);
+        if own.is_some_and(|node| !node.is_voting() || node.is_witness()) {
             return;
         }
         self.is_forced = true;
@@ -201,8 +204,11 @@ impl Leadership {
 
     /// Records that this replica has rejected a candidate for having an older log. With the legacy timers,
     /// such a candidate keeps trying for a long time, even if it cannot win without this replica.
-    pub(super) const fn on_refused_candidate(&mut self) {
+    pub(super) fn on_refused_candidate(&mut self, cx: &Context) {
         self.has_refused_candidate = true;
+        if cx.settings.is_witness {
+            self.deferral(cx).note_member_behind(cx, Decree::ZERO);
+        }
     }
 
     /// Forces another election if a call of `AttemptPromotion` has not made this replica a candidate yet, and

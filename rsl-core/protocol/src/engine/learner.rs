@@ -8,6 +8,7 @@
 //! This file holds the state, and starts and ends the fetches. `source.rs` chooses the source, and
 //! `records.rs` checks what it sends. A *linked* vote (protocol version 7) names its predecessor.
 
+mod distances;
 mod linked;
 mod records;
 mod silent;
@@ -28,12 +29,17 @@ use super::window::Newest;
 use crate::types::{Decree, Instant, MemberId, Position};
 use crate::wire::{Header, LogRange, Message, StatusResponse, Vote};
 
+use distances::Distances;
+pub(super) use distances::is_worth_measuring;
 pub(super) use records::Learned;
 use silent::SilentSources;
 
 /// After this many fetches from one member have returned nothing, the replica assumes that the member lacks
 /// the needed log entries [HARD-372].
 const MAX_EMPTY_FETCHES: u32 = 2;
+
+/// How long a replica waits for the remaining answers before it chooses a checkpoint.
+const MAX_ANSWER_WAIT: Duration = Duration::from_millis(250);
 
 /// The status answer of a member.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +51,8 @@ struct MemberStatus {
     newest: Newest,
     /// How long ago the member received its newest vote, in milliseconds.
     received_ago: i64,
+    /// When this answer arrived.
+    at: Instant,
     /// The log and the checkpoint that the member can serve.
     log: LogRange,
 }
@@ -152,6 +160,32 @@ enum AnswerWait {
     Over,
 }
 
+impl AnswerWait {
+    const fn deadline(self) -> Option<Instant> {
+        match self {
+            AnswerWait::Until(deadline) => Some(deadline),
+            AnswerWait::NotBegun | AnswerWait::Over => None,
+        }
+    }
+
+    /// Begins the wait unless it has begun, and returns whether it lasts.
+    fn lasts(&mut self, cx: &Context) -> bool {
+        if *self == AnswerWait::NotBegun {
+            *self = AnswerWait::Until(cx.now + MAX_ANSWER_WAIT);
+        }
+        self.deadline().is_some_and(|deadline| cx.now < deadline)
+    }
+
+    /// Returns false if there was no wait to end.
+    const fn end(&mut self) -> bool {
+        let was_waiting = self.deadline().is_some();
+        if was_waiting {
+            *self = AnswerWait::Over;
+        }
+        was_waiting
+    }
+}
+
 /// The state of catching up: the members' replies to this round of status queries, and the fetch chosen
 /// from those replies.
 #[derive(Debug, Default)]
@@ -172,6 +206,9 @@ pub(super) struct Learner {
     /// The members whose last fetch has timed out or was cancelled.
     silent: SilentSources,
     answer_wait: AnswerWait,
+    /// The wait for the round trips to the sources of a large checkpoint.
+    pong_wait: AnswerWait,
+    pub(super) distances: Distances,
 }
 
 impl Learner {
@@ -182,26 +219,32 @@ impl Learner {
         self.silent.start_round();
     }
 
-    /// When the wait for the remaining status answers ends, if this replica is waiting.
-    pub(super) const fn answers_awaited_until(&self) -> Option<Instant> {
-        match self.answer_wait {
-            AnswerWait::Until(deadline) => Some(deadline),
-            AnswerWait::NotBegun | AnswerWait::Over => None,
-        }
+    /// When the wait for the remaining answers ends, if this replica is waiting.
+    pub(super) fn answers_awaited_until(&self) -> Option<Instant> {
+        Instant::earliest([self.answer_wait.deadline(), self.pong_wait.deadline()])
     }
 
-    /// Ends the wait for the remaining status answers. Returns false if this replica was not waiting.
+    /// Ends the wait for the remaining answers. Returns false if this replica was not waiting.
     pub(super) const fn end_answer_wait(&mut self) -> bool {
-        let was_waiting = self.answers_awaited_until().is_some();
-        if was_waiting {
-            self.answer_wait = AnswerWait::Over;
-        }
-        was_waiting
+        self.answer_wait.end() | self.pong_wait.end()
     }
 
     /// Lets this replica wait again when it next falls behind.
     pub(super) const fn reset_answer_wait(&mut self) {
         self.answer_wait = AnswerWait::NotBegun;
+        self.pong_wait = AnswerWait::NotBegun;
+    }
+
+    /// Whether the choice of a checkpoint waits for round trips.
+    pub(super) const fn awaits_pongs(&self) -> bool {
+        self.pong_wait.deadline().is_some()
+    }
+
+    /// The highest decree of a full voter whose log is behind this replica's, according to this round.
+    pub(super) fn best_full_voter_behind(&self, cx: &Context) -> Option<Decree> {
+        let is_behind =
+            |answer: &&MemberStatus| cx.is_full_voter(answer.member) && answer.newest.is_behind(&cx.newest());
+        self.answers.values().filter(is_behind).map(|answer| answer.newest.position.decree).max()
     }
 
     /// Returns true if `member` is avoided as a source, because it recently stopped responding during a
@@ -316,7 +359,8 @@ impl Learner {
         let member = response.header.member;
         let newest = cx.newest_in(&response.header);
         let received_ago = response.last_received_ago;
-        let status = MemberStatus { member, learn_address, newest, received_ago, log: response.log };
+        let status =
+            MemberStatus { member, learn_address, newest, received_ago, at: cx.now, log: response.log };
         self.answers.insert(member, status);
     }
 

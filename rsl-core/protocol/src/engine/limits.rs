@@ -27,6 +27,10 @@ pub struct Limits {
     pub forwarded_batches: usize,
     /// The size limit, in bytes, for batching requests into one vote [WIRE-89].
     pub batched_bytes: u64,
+    /// The same in a set with a witness, which holds several votes in its small memory [V7-72].
+    pub batched_bytes_for_witness: u64,
+    /// The size, in bytes, from which a checkpoint is worth the search for its nearest source [XFER-61].
+    pub far_copy_bytes: u64,
     /// The maximum number of batches of reads that may wait for their read index to be committed. Further
     /// reads wait for the next batch.
     pub read_rounds: usize,
@@ -57,6 +61,8 @@ impl Limits {
         forwarded_bytes: 1 << 20,
         forwarded_batches: 4,
         batched_bytes: 10 << 20,
+        batched_bytes_for_witness: 1 << 20,
+        far_copy_bytes: 1 << 20,
         read_rounds: 64,
         unapproved_answers: 64,
         held_messages: 4096,

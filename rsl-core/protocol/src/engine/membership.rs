@@ -13,6 +13,7 @@ use super::context::{Context, Peer, Role, is_due};
 use super::effect::{AppendSeq, Destination, Effect};
 use super::emitter::Emitter;
 use super::input::{Origin, PeerLink};
+use super::learner::is_worth_measuring;
 use super::recovered::Recovered;
 use super::right_to_vote::Admission;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId};
@@ -217,6 +218,7 @@ impl Membership {
     ///
     /// A secondary also invites such a member while a long vote is in transit. The primary's invitation would
     /// be queued behind that vote, and the checkpoint that it names would be gone by the time it arrived.
+    /// And it does so if the checkpoint is large, because it may be the nearer source [XFER-61].
     pub(super) fn invite_again(
         &mut self,
         cx: &Context,
@@ -237,6 +239,7 @@ impl Membership {
                 let progress_at =
                     cx.peers.get(&cx.promised.member).and_then(|primary| primary.long_message_progress_at);
                 progress_at.is_some_and(|at| cx.now.since(at) < cx.election_delay)
+                    || is_worth_measuring(cx, &checkpoints.offered_to_newcomer(cx))
             }
             Role::Inactive | Role::Preparing | Role::Primary => false,
         };

@@ -57,6 +57,7 @@
 //! | `receive.rs` | checks every message and calls its handler; answers queries |
 //! | `accepting.rs` | accepts votes, promises ballots, logs both, passes what is chosen |
 //! | `electing.rs` | status round, admission, election, every change of role |
+//! | `admitting.rs` | takes new writes, and moves those that have credit into the next vote |
 //! | `proposing.rs` | proposes votes, acts on their majority, sends heartbeats |
 //! | `catching_up.rs` | fetches votes and checkpoints, drops old log files |
 //! | `reconfiguring.rs` | enters another configuration |
@@ -73,8 +74,9 @@
 //! | `heartbeats.rs`, `subscription.rs` | heartbeats without log records: the primary's side, and the secondary's |
 //! | `pace.rs` | how far the members have executed: a primary that hangs, and writes that no successor keeps up with |
 //! | `reads.rs`, `lease.rs` | read index; read leases |
-//! | `forwarding.rs`, `forwarding/` | requests on their way to the primary, and those that an overload holds back |
-//! | `handover.rs` | leadership transfer to a named or a preferred member, or to a higher ballot of the primary itself |
+//! | `forwarding.rs`, `forwarding/` | requests on their way to the primary, and those that wait to be sent |
+//! | `credit.rs`, `credit/` | how much may enter the log, whose writes go first, and which are too late |
+//! | `handover.rs`, `handover/` | leadership transfer to a named member or one with a better claim, or to a higher ballot of the primary itself |
 //! | `checkpointing.rs`, `checkpointing/` | when to save or copy a checkpoint, and to start a log file |
 //! | `lagging.rs` | the log files that lagging members still need |
 //! | `membership.rs`, `bootstrap.rs` | earlier and defunct configurations, invitations; the first configuration |
@@ -83,6 +85,7 @@
 //! | other file | job |
 //! |---|---|
 //! | `context.rs`, `log_book.rs` | what every part reads; which appends are durable, which log files exist |
+//! | `rank.rs` | the order in which the members should lead |
 //! | `input.rs`, `effect.rs`, `report.rs`, `emitter.rs` | what enters and what leaves a turn |
 //! | `recovered.rs`, `settings.rs` | [`Restart`] and [`Parameters`] |
 //! | `participation.rs` | why a replica or a proposed member does not participate |
@@ -107,6 +110,7 @@
 //! | ReadIndexResponse | `on_response` | reads |
 //! | InquiryResponse | `note_inquiry_answer`, `on_response` | admission/inquiry, lagging |
 //! | Busy, TakeOver, TransferRequest, PreferredTransferRequest, Subscribe | `on_signal` | receive |
+//! | Ping, Pong | `receive`, `on_pong` | receive, reconfiguring |
 //! | Receipt | `note_traffic` | leadership/traffic |
 //! | Summary, MemberNote, Reminder, ServiceReport, ServiceAnswer | none: the node around the engine takes them | |
 //! | Heartbeat, HeartbeatResponse, Chosen, Successor, Forward and its four answers | `on_subscriber_message` | receive |
@@ -127,8 +131,9 @@
 //! 5. `on_cached_votes`: the acceptor handles the votes.
 //! 6. `on_messages`: the other messages, in the order of arrival; then the connections that have closed.
 //! 7. `review_admission`: a replica whose directory may have lost data finds out whether it may vote.
-//! 8. `watch_progress`, `Forwarder::run`, `run_handover`, `propose_or_demote`: requests go to the primary,
-//!    which proposes its next vote unless it is stalled; a former primary tells the application.
+//! 8. `watch_progress`, `Forwarder::run`, `run_handover`, `run_admission`, `propose_or_demote`: requests go
+//!    to the primary, which proposes its next vote unless it is stalled; a former primary tells the
+//!    application.
 //! 9. `run_timers`: the timers of the role.
 //! 10. `invite_members`, `watch_lagging_members`: Joins to the members of a new configuration, questions to
 //!     those that catch up.
@@ -164,6 +169,7 @@
 
 mod accepting;
 mod acceptor;
+mod admitting;
 mod bootstrap;
 mod catching_up;
 mod checkpointing;
@@ -172,6 +178,7 @@ mod concern;
 mod consensus;
 mod context;
 mod core;
+mod credit;
 mod effect;
 mod electing;
 mod emitter;
@@ -193,6 +200,7 @@ mod participation;
 mod prng;
 mod proposer;
 mod proposing;
+mod rank;
 mod reads;
 mod receive;
 mod reconfiguring;
@@ -227,10 +235,12 @@ pub use limits::Limits;
 pub use outbox::Outbox;
 pub use participation::{Absence, Probe, Unready};
 pub use prng::Prng;
+pub use proposer::MAX_DRAIN;
+pub use rank::{DEFAULT_PRIORITY, Priorities};
 pub use reads::ReadToken;
 pub use recovered::{CheckpointInfo, LogFileInfo, Recovered, Restart};
 pub use report::Report;
 pub use right_to_vote::{Caller, Founding, FoundingSigns, IdentityAlert, SetIdentity, Step, View, Wait};
-pub use settings::Parameters;
+pub use settings::{CreditFor, Parameters};
 pub use status::{PeerVote, Status};
 pub use window::Window;

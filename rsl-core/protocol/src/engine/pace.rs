@@ -220,12 +220,12 @@ impl Pace {
         }
     }
 
-    /// Returns the most advanced voter and its last executed decree. Returns `None` if a voter's progress is
-    /// unknown, because that voter may be nearly up to date. A voter whose execution hangs is ignored,
-    /// because waiting for it would stop the set.
+    /// Returns the most advanced full voter and its last executed decree. Returns `None` if a voter's
+    /// progress is unknown, because that voter may be nearly up to date. A voter whose execution hangs is
+    /// ignored, because waiting for it would stop the set.
     fn pace_setter(&self, cx: &Context, near_from: Decree) -> Option<(MemberId, Decree)> {
         let mut best = None;
-        for member in cx.voters().filter(|member| cx.has_recent_ack(*member)) {
+        for member in cx.full_voters().filter(|member| cx.has_recent_ack(*member)) {
             let Execution { executed, progress_at } = *self.members.get(&member)?;
             let hangs = executed < near_from && cx.now.since(progress_at) >= cx.majority_timeout();
             if !hangs && best.is_none_or(|(_, best_executed)| executed >= best_executed) {

@@ -116,6 +116,10 @@ pub enum Absence {
     OtherDirectory,
     /// The member has a new address, and another process still answers at the old address.
     Twice,
+    /// The member is listed as a witness, but its process runs the service.
+    NoWitness,
+    /// The member is listed as a full one, but its process is a witness.
+    Witness,
 }
 
 impl fmt::Display for Absence {
@@ -134,6 +138,8 @@ impl fmt::Display for Absence {
                 "still runs at its old address. A copy of its directory lacks what it has acknowledged since: stop both replicas, move \
                  the directory again, and start only the new one",
             ),
+            Absence::NoWitness => f.write_str("is listed as a witness, but runs the service: start `rsl witness` there"),
+            Absence::Witness => f.write_str("runs `rsl witness`, so its address must end in /#witness"),
             Absence::NotFollowing => f.write_str("has acknowledged no vote lately"),
             Absence::NoCheckpoint => f.write_str("needs a checkpoint to start from: take one first"),
         }
@@ -155,6 +161,11 @@ pub(super) fn absence(
     let Some((answer, announcement)) = reply else { return Some(Absence::Silent) };
     if answer.header.member != node.id {
         return Some(Absence::OtherMember(answer.header.member));
+    }
+
+    let runs_as_witness = announcement.is_some_and(|its| its.features & Announcement::WITNESS != 0);
+    if runs_as_witness != node.is_witness() {
+        return Some(if runs_as_witness { Absence::Witness } else { Absence::NoWitness });
     }
 
     let current_entry = cx.configuration.members.get(node.id);

@@ -1,7 +1,10 @@
 //! The proposer, which tracks a primary's queued votes, its votes in flight and their acknowledgements. It
 //! also tracks the application's calls that wait for those votes.
 
+mod admission;
 mod forwarded;
+mod held;
+mod proposal;
 mod queue;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -9,11 +12,12 @@ use std::mem;
 use std::sync::Arc;
 
 use self::forwarded::ReceivedBatches;
+use self::held::Held;
 use self::queue::{Queue, QueuedVote, envelope_len};
 use super::checkpointing::Checkpointing;
 use super::claims::Claims;
 use super::context::{Context, RESEND_INTERVAL, Role, SHORT_VOTE, is_due};
-use super::effect::{AbortReason, AppendSeq, Apply, ChangeToken, RequestToken};
+use super::effect::{AbortReason, AppendSeq, Apply, ChangeToken};
 use super::emitter::Emitter;
 use super::input::Request;
 use super::leadership::Tenure;
@@ -24,15 +28,9 @@ use crate::types::{Ballot, Decree, Instant, MemberId, MemberMap, MemberSet, Posi
 use crate::wire::{EncodeError, Header, Named, Placement, PrimaryCookie, Vote, VoteContent};
 
 pub(super) use forwarded::BatchInVote;
-
-/// The tokens of the application's calls that are waiting for one vote to be committed.
-#[derive(Debug, Default)]
-pub(super) struct Proposal {
-    /// One token per request; empty if the vote has no request of this replica.
-    pub(super) tokens: Vec<RequestToken>,
-    /// The token of the configuration change, if the vote contains one that was requested here.
-    pub(super) change: Option<ChangeToken>,
-}
+pub use held::MAX_DRAIN;
+pub(super) use held::{OwnRequest, TermEnd};
+pub(super) use proposal::{Proposal, abort_calls};
 
 /// A proposed vote that a majority has not accepted yet.
 #[derive(Debug)]
@@ -77,6 +75,8 @@ pub(super) struct Proposer {
     outstanding: VecDeque<Outstanding>,
     /// The votes that this primary has not proposed yet.
     queue: Queue,
+    /// The requests that wait for credit to enter `queue`.
+    pub(super) held: Held,
     /// The forwarded batches that this primary has accepted in this term, so that it queues none twice.
     received_batches: ReceivedBatches,
     /// For each member, the log positions of the newest batches that it has forwarded in this term.
@@ -199,7 +199,9 @@ impl Proposer {
 
     /// Returns the size limit for batching requests into one vote.
     fn batch_limit(&self, cx: &Context) -> u64 {
-        let longest = cx.settings.limits.batched_bytes.min(cx.vote_limit);
+        let limits = &cx.settings.limits;
+        let for_witness = if cx.has_witness { limits.batched_bytes_for_witness } else { u64::MAX };
+        let longest = limits.batched_bytes.min(for_witness).min(cx.vote_limit);
         if self.is_throttled { longest.min(self.average_vote_len) } else { longest }
     }
 
@@ -301,6 +303,7 @@ impl Proposer {
             // Clear the flag, so that a deposed primary behaves like any other replica again [HARD-317].
             self.relinquishing = false;
             self.queue.drop_forwarded();
+            self.held.lanes.clear();
         }
     }
 
@@ -315,6 +318,7 @@ impl Proposer {
         self.chosen_at = None;
         self.received_batches = ReceivedBatches::default();
         self.placements.clear();
+        self.held.lanes.clear();
         self.fence = cx.accepted.decree().next();
         if !cx.execution_is_idle() {
             self.execution_held = true;
@@ -565,9 +569,9 @@ impl Proposer {
     /// Aborts all waiting requests in order, then tells the application that the replica is no longer
     /// primary [PROTO-131]. The application gets that notification after it has executed every committed
     /// decree [HARD-328].
-    pub(super) fn demote(&mut self, out: &mut Emitter) {
+    pub(super) fn demote(&mut self, cx: &Context, out: &mut Emitter) {
         self.release_execution(out);
-        self.abort_proposals(out, AbortReason::NotPrimary);
+        self.abort_proposals(cx, out, AbortReason::NotPrimary);
         if mem::take(&mut self.is_primary) {
             out.apply(Apply::Status { is_primary: false });
         }
@@ -579,21 +583,13 @@ impl Proposer {
         }
     }
 
-    pub(super) fn abort_proposals(&mut self, out: &mut Emitter, reason: AbortReason) {
+    pub(super) fn abort_proposals(&mut self, cx: &Context, out: &mut Emitter, reason: AbortReason) {
         for outstanding in mem::take(&mut self.outstanding) {
             abort_calls(out, outstanding.proposal, reason);
         }
         while let Some(queued) = self.queue.pop() {
             abort_calls(out, queued.proposal, reason);
         }
-    }
-}
-
-pub(super) fn abort_calls(out: &mut Emitter, proposal: Proposal, reason: AbortReason) {
-    for token in proposal.tokens.into_iter().filter(|token| *token != RequestToken::OTHER) {
-        out.apply(Apply::Abort { token, reason });
-    }
-    if let Some(token) = proposal.change {
-        out.apply(Apply::AbortChange { token, reason });
+        self.held.abort(cx, out, reason);
     }
 }

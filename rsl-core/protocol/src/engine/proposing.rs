@@ -11,6 +11,7 @@ use super::lease::majority_lease;
 use super::pace::Throttle;
 use super::proposer::{BatchInVote, NextVote, Outstanding, Proposal, abort_calls};
 use super::report::Report;
+use super::settings::CreditFor;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Header, HeartbeatResponse, Named, Placement, Vote};
 
@@ -60,14 +61,19 @@ impl Engine {
         }
     }
 
-    /// Returns true if a vote is queued and may be proposed as soon as the limit on votes in flight allows.
-    pub(super) fn may_propose_queued(&self) -> bool {
+    /// Whether queued votes wait until a secondary has applied more.
+    pub(super) fn is_throttled(&self) -> bool {
         // Never throttle a draining primary (one that takes no more requests). It sends no heartbeats, so it
         // would not get the members' progress reports that end the throttling.
-        let lacks_credit =
+        let must_wait =
             self.pace.holds_requests() || self.handover.throttle().is_some_and(Throttle::holds_requests);
-        let is_throttled = lacks_credit && !self.proposer.is_draining();
-        let must_wait = is_throttled || self.handover.holds_requests() || self.proposer.awaits_identity();
+        must_wait && !self.proposer.is_draining()
+    }
+
+    /// Returns true if a vote is queued and may be proposed as soon as the limit on votes in flight allows.
+    pub(super) fn may_propose_queued(&self) -> bool {
+        let must_wait =
+            self.is_throttled() || self.handover.holds_requests() || self.proposer.awaits_identity();
         self.proposer.has_queued_votes() && !must_wait
     }
 
@@ -80,7 +86,7 @@ impl Engine {
         if self.cx.role != Role::Primary {
             self.leadership.reset_quorum_check();
             if !self.leadership.remains_primary(&self.cx, &self.proposer) {
-                self.proposer.demote(&mut self.out);
+                self.proposer.demote(&self.cx, &mut self.out);
             }
             return;
         }
@@ -101,6 +107,9 @@ impl Engine {
         if takes_queued {
             self.pace.charge_for_vote();
         }
+        if takes_queued && self.cx.settings.credit != CreditFor::Nothing {
+            self.admitter.gate.on_proposed(&self.cx, &vote, self.proposer.has_queued_votes());
+        }
         self.handover.charge(vote.decree(), takes_queued);
         self.announce_placements(vote.decree(), forwarded_batches);
         if vote.relinquish() {
@@ -118,11 +127,12 @@ impl Engine {
         let has_acknowledged = |member| {
             cx.peers.get(&member).and_then(|peer| peer.vote).is_some_and(|vote| vote.decree >= cx.passed)
         };
-        let candidates = cx.voters().filter(|member| cx.has_recent_ack(*member));
-        // Prefer a member that has applied nearly everything, then one that has stored everything, and then
-        // the lowest id.
-        let best = candidates
-            .max_by_key(|member| (pace.is_near(*member), has_acknowledged(*member), Reverse(*member)));
+        let candidates = cx.full_voters().filter(|member| cx.has_recent_ack(*member));
+        // Prefer a member that has applied nearly everything, then the highest rank, then one that has stored
+        // everything, and then the lowest id.
+        let best = candidates.max_by_key(|member| {
+            (pace.is_near(*member), cx.rank_of(*member), has_acknowledged(*member), Reverse(*member))
+        });
         // A single other voter has no rival, so it needs no announcement.
         if cx.voting_peers > 1
             && let Some(member) = best
@@ -236,6 +246,7 @@ impl Engine {
         self.proposer.note_majority(&self.cx);
         self.claims.refute_objections(&self.cx, &mut self.out, chosen.proposed_at);
         let took = self.cx.now.since(chosen.proposed_at);
+        self.admitter.gate.on_committed(&self.cx, chosen.vote.decree(), took);
         self.out.push(Effect::Voted { decree: chosen.vote.decree(), took });
         if chosen.vote.reconfiguration().is_some() {
             self.decide(&chosen.vote, chosen.proposal);
@@ -256,7 +267,11 @@ impl Engine {
                 // With `steps_down_in_place`, the replica continues as a secondary.
                 self.leadership.set_timer(&self.cx, &self.subscription, Reason::Relinquished);
                 self.become_secondary();
-                self.proposer.demote(&mut self.out);
+                self.proposer.demote(&self.cx, &mut self.out);
+            } else if self.cx.settings.is_witness {
+                // The vote that ends this term is a new entry, from which every full member can catch up.
+                RareBranch::WitnessLed.reached();
+                self.proposer.on_relinquish(&self.cx, &mut self.out);
             }
         }
     }
@@ -365,11 +380,13 @@ impl Engine {
             self.cx.note_peer_vote(member, response.durable_decree, response.payload);
         }
         self.pace.on_report(&self.cx, member, response.executed);
+        self.note_progress(member, response);
         self.leadership.note_response(&self.cx, member);
 
-        let successor_has_caught_up = self.handover.on_report(&self.cx, member, response);
-        if successor_has_caught_up && self.handover.may_begin(&self.cx, &self.proposer, member) {
-            self.hold_for(member, self.cx.now.since(response.at));
+        if let Some(cause) = self.handover.on_report(&self.cx, member, response)
+            && self.handover.may_begin(&self.cx, &self.proposer, member)
+        {
+            self.hold_for(member, cause, self.cx.now.since(response.at));
         }
     }
 

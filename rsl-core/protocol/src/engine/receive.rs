@@ -12,6 +12,7 @@ use super::handover::{Cause, TRANSFER_TIMEOUT};
 use super::input::{Direction, Origin};
 use super::log_book::AcceptorState;
 use super::membership::on_join_request;
+use super::proposer::TermEnd;
 use super::reconfiguring::DecisionSource;
 use super::report::Report;
 use super::vote_cache::CachedVote;
@@ -72,6 +73,10 @@ impl Engine {
                     self.leadership.note_traffic(header.member);
                 }
             }
+            Named::Ping(_, sent_at) => {
+                self.out.answer(&self.cx, &from, Named::Pong(self.cx.term_header(), sent_at))
+            }
+            Named::Pong(header, sent_at) => self.on_pong(&from, &header, sent_at),
             // These messages are handled outside the engine, by the node that runs it.
             Named::Summary(..)
             | Named::MemberNote(..)
@@ -198,6 +203,8 @@ impl Engine {
             | Named::ReadIndexQuery(..)
             | Named::Inquiry(..)
             | Named::Receipt(..)
+            | Named::Ping(..)
+            | Named::Pong(..)
             | Named::Summary(..)
             | Named::MemberNote(..)
             | Named::Reminder(..)
@@ -389,13 +396,16 @@ impl Engine {
             }
             Named::TakeOver(_) if is_from_primary && header.decree == self.cx.accepted.decree() => {
                 RareBranch::TookOver.reached();
-                self.handover.on_take_over(&self.cx);
+                self.handover.claims.on_take_over(&self.cx, header);
                 self.leadership.take_over(&self.cx, TRANSFER_TIMEOUT / 2);
             }
             Named::Subscribe(_) => self.heartbeats.on_subscribe(&self.cx, header.member),
             Named::TransferRequest(_) => self.hand_over_to(header.member, Cause::Ordered),
-            Named::PreferredTransferRequest(_) if self.handover.yields_to_preferred(&self.cx) => {
-                self.hand_over_to(header.member, Cause::Automatic)
+            Named::PreferredTransferRequest(_)
+                if self.handover.may_begin(&self.cx, &self.proposer, header.member)
+                    && self.handover.claims.yields_to(&self.cx, header) =>
+            {
+                self.end_term_after_held(TermEnd::HandOver(header.member, Cause::Automatic))
             }
             _ => {}
         }
@@ -416,6 +426,8 @@ impl Engine {
             Named::HeartbeatResponse(_, response) if self.cx.role == Role::Primary => {
                 self.on_heartbeat_response(sender, &response)
             }
+            // The sender learns at the end of this short term that nothing was proposed [V7-73].
+            Named::Forward(..) if self.cx.settings.is_witness => {}
             Named::Forward(_, batch) if self.cx.role == Role::Primary => {
                 if !self.proposer.has_room_for_run(&self.cx, sender, batch.id.run) {
                     self.renew_term(sender);
@@ -446,10 +458,14 @@ impl Engine {
         if self.cx.role != Role::Secondary {
             return;
         }
+        if !self.cx.lacks_state {
+            self.learner.distances.forget();
+        }
         // By repeating the primary's decree, the answer says that this member needs no empty vote.
         let needs_no_vote = !self.checkpoints.needs_vote(&self.cx, &self.subscription)
             && self.acceptor.renew_acknowledgement(&self.cx, heartbeat.accepted);
-        let is_executing = self.cx.has_usable_state() && !self.checkpoints.stops_execution();
+        let is_executing =
+            self.cx.has_usable_state() && !self.checkpoints.stops_execution() && !self.cx.settings.is_witness;
         let response = HeartbeatResponse {
             at: heartbeat.at,
             durable_decree: if needs_no_vote { heartbeat.accepted } else { Decree::ZERO },

@@ -20,7 +20,7 @@ use super::membership::checksum_of;
 use super::proposer::Proposal;
 use super::report::Report;
 use crate::format::Record;
-use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, Node};
+use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node};
 use crate::wire::{Header, Join, Message, Named, Vote};
 
 /// Where a `ReconfigurationDecision` comes from.
@@ -156,6 +156,7 @@ impl Engine {
         self.cx.peers = nodes.map(|node| (node.id, Peer::new(node))).collect();
         self.cx.is_voting = self.cx.configuration.members.get(me).is_some_and(Node::is_voting);
         self.cx.voting_peers = self.cx.voters().count();
+        self.cx.has_witness = self.cx.configuration.members.has_witness();
         self.apply_links();
         self.admission.on_configuration_change(&self.cx);
         self.out.push(Effect::Peers(self.cx.configuration.clone()));
@@ -224,22 +225,36 @@ impl Engine {
         if !self.learner.takes_invitation(&self.cx, join.header.member) {
             return;
         }
+        let first_needed = self.window.first_decree_to_fetch(&self.cx);
+        // Prefer the sender's log. A replica without a configuration (number 0) needs a checkpoint.
+        let can_use_log = has_configuration && join.log.min_decree_in_log <= first_needed;
+        let uses_log = can_use_log && self.prefers_log_of_inviter(join);
+        if !uses_log && !self.learner.distances.accepts_inviter(&self.cx, &mut self.out, from, join) {
+            return;
+        }
         if has_configuration && !self.follows_invitation(join) {
             return;
         }
 
         let learn_address = SocketAddrV4::new(*from.address.ip(), join.learn_port);
         let source = Source { member: join.header.member, learn_address, log: join.log };
-        let first_needed = self.window.first_decree_to_fetch(&self.cx);
-        // Prefer the sender's log. A replica without a configuration (number 0) needs a checkpoint.
-        let can_use_log = has_configuration && join.log.min_decree_in_log <= first_needed;
-        if can_use_log && self.prefers_log_of_inviter(join) {
+        if uses_log {
             // The fetch would end at the first cached vote. But the primary that sent it adds no more, so
             // each gap in the cache would cost the wait for another invitation [XFER-15].
             self.acceptor.drop_cached_votes();
             self.start_learning(source);
         } else if join.log.checkpointed_decree >= first_needed {
             self.copy_state(source);
+        }
+    }
+
+    /// Handles the answer to a ping, which may end the wait for a near source [XFER-61].
+    pub(super) fn on_pong(&mut self, from: &Origin, header: &Header, sent_at: Instant) {
+        let is_near_inviter = self.learner.distances.on_pong(&self.cx, header.member, sent_at);
+        if is_near_inviter && header.configuration > self.cx.configuration.number {
+            self.out.answer_join_request(&self.cx, from, header.configuration);
+        } else if self.learner.awaits_pongs() && self.cx.role == Role::Initializing {
+            self.decide_round();
         }
     }
 

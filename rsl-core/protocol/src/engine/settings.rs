@@ -7,6 +7,17 @@ use super::prng::Prng;
 use super::window::Window;
 use crate::types::{MemberId, ProtocolVersion};
 
+/// Which requests need credit [V7-68].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CreditFor {
+    /// None. Like the legacy library, a primary replicates on while its application is blocked.
+    Nothing,
+    /// Those of `Event::Writes`. In a `Replicated`, all other requests are the library's own.
+    Writes,
+    /// Also those of `Command::Replicate`, with which a ported service submits.
+    AllRequests,
+}
+
 /// The validated settings of one engine. If a field's description mentions randomization, the engine applies
 /// that randomization itself.
 #[derive(Clone, Debug)]
@@ -82,6 +93,9 @@ pub struct Parameters {
     /// If true, the voting member whose id and address have the highest hash asks to become primary, unless
     /// an operator has chosen the primary.
     pub spreads_primaries: bool,
+    /// This replica has no state. It copies checkpoints instead of saving them, and takes no requests
+    /// [V7-72].
+    pub is_witness: bool,
     /// Enables fast failover, with which elections take milliseconds and an idle set writes nothing.
     pub fast_failover: bool,
     /// If true, a primary steps down when it gets stuck applying log entries. It also throttles writes while
@@ -97,14 +111,12 @@ pub struct Parameters {
     /// True if the application keeps its state on disk. Checkpoints are then fast, but only the member that
     /// saved a checkpoint can use it.
     pub stores_state: bool,
-    /// If true, an overloaded member holds its forwarded requests back, and refuses the excess [V7-68].
-    pub limits_overload: bool,
+    /// The requests that wait until the set can apply them soon [V7-68].
+    pub credit: CreditFor,
     /// A new set begins only when all its founders have answered.
     pub waits_for_all_founders: bool,
     /// A new service begins a set from the empty state only on purpose [V7-69].
     pub is_new_service: bool,
-    /// Whether this replica binds an address beyond loopback, or its settings list one.
-    pub is_beyond_loopback: bool,
     /// The capacities of the internal tables and queues. Only tests change them.
     pub limits: Limits,
 }
@@ -143,16 +155,16 @@ impl Parameters {
             spare_logs: 0,
             prefers_to_lead: false,
             spreads_primaries: false,
+            is_witness: false,
             fast_failover: false,
             watches_execution: false,
             read_lease: None,
             saves_in_turn: false,
             spaces_checkpoints: false,
             stores_state: false,
-            limits_overload: false,
+            credit: CreditFor::Nothing,
             waits_for_all_founders: false,
             is_new_service: false,
-            is_beyond_loopback: false,
             limits: Limits::DEFAULT,
         }
     }

@@ -124,6 +124,13 @@ impl Engine {
         self.learner.is_fetching_votes()
     }
 
+    /// Whether another member is known to be clearly nearer than `member`. The round trips are measured only
+    /// before a copy [XFER-61].
+    #[must_use]
+    pub fn is_far(&self, member: MemberId) -> bool {
+        self.learner.distances.is_far(member, self.cx.peers.keys().copied())
+    }
+
     /// Whether this replica has gained its right to vote as a founder since it started.
     #[must_use]
     pub fn has_founded(&self) -> bool {

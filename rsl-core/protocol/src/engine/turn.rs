@@ -9,6 +9,7 @@ use super::handover::Cause;
 use super::input::{Answer, Command, Event, Origin};
 use super::invariants::Snapshot;
 use super::leadership::{Candidacy, Reason, Tenure};
+use super::proposer::TermEnd;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Message, Named};
 
@@ -101,11 +102,13 @@ impl Engine {
         self.watch_progress();
         self.forwarder.run(&self.cx, &mut self.out, &mut self.proposer, &self.subscription);
         self.run_handover();
+        self.run_admission();
         self.propose_or_demote();
 
         self.run_timers();
         self.membership.invite_members(&self.cx, &mut self.out, &self.admission, &self.checkpoints);
         self.watch_lagging_members();
+        self.checkpoints.schedule_for_replay(&self.cx, self.forwarder.lag(&self.cx));
         self.start_save_if_due();
         // A due checkpoint may have held back the newest chosen vote until now.
         self.pass_chosen();
@@ -140,11 +143,15 @@ impl Engine {
             }
             Event::Traffic(member) => self.leadership.note_traffic(member),
             Event::HandOver(member) => self.handover.name_successor(member, Cause::Ordered),
-            Event::SaveCheckpoint(decree) => self.checkpoints.order(decree),
+            Event::LeaveTo(member) => self.handover.name_successor(member, Cause::ChangeOfMembers),
+            Event::Priorities(priorities) => self.cx.priorities = *priorities,
+            Event::Ready(is_ready) => self.handover.claims.set_ready(is_ready),
+            Event::SaveCheckpoint(decree) => self.checkpoints.order(&self.cx, decree),
             Event::OrderCheckpoint(decree) => self.checkpoints.order_for_operator(&self.cx, decree),
             Event::Substitutes(offer) => self.checkpoints.set_offer_despite_damage(&self.cx, offer),
             Event::DiskFull => self.lagging.on_disk_full(),
-            Event::Forward(writes) => self.forwarder.add(&self.cx, writes),
+            Event::Writes(writes) => self.on_writes(writes),
+            Event::GiveUpHeld => self.give_up_held(),
             Event::Closed(member) => self.leadership.note_closed(member),
             Event::VoteLimit(limit) => self.cx.vote_limit = limit.min(self.cx.settings.max_vote_len),
             Event::StateArrived => self.cx.lacks_state = false,
@@ -154,10 +161,7 @@ impl Engine {
             Event::Offers(offered) => self.checkpoints.set_offer_for_older_builds(offered),
             Event::SavesItself(yes) => self.checkpoints.set_saves_itself(&self.cx, yes),
             Event::ExcusesLag(yes) => self.cx.excuses_lag = yes,
-            Event::ApplyTime(time) => {
-                self.cx.apply_time = time;
-                self.forwarder.on_applied(&self.cx);
-            }
+            Event::ApplyTime(time) => self.cx.apply_time = time,
             Event::FreeSpace(bytes) => self.checkpoints.set_free_space(bytes),
             Event::NeedsVote => self.handover.request_vote(),
             Event::SavesAside => self.checkpoints.on_save_in_background(),
@@ -268,13 +272,9 @@ impl Engine {
             return self.out.refuse(command, AbortReason::ShuttingDown);
         }
         match command {
-            Command::Replicate(requests) => {
-                for request in requests {
-                    self.proposer.on_request(&self.cx, &mut self.out, request);
-                }
-            }
-            Command::ChangeConfiguration { members, token } => {
-                self.proposer.on_change_configuration(&self.cx, &mut self.out, members, token)
+            Command::Replicate(requests) => self.on_requests(requests),
+            Command::ChangeConfiguration { .. } | Command::RelinquishPrimary => {
+                self.end_term_after_held(TermEnd::Command(command))
             }
             Command::Bootstrap { members, timeout, token } => {
                 self.bootstrap.on_call(&self.cx, &mut self.out, members, timeout, token)
@@ -287,7 +287,6 @@ impl Engine {
                 }
                 self.leadership.attempt_promotion(&self.cx, self.cx.election_delay);
             }
-            Command::RelinquishPrimary => self.proposer.on_relinquish(&self.cx, &mut self.out),
             Command::SetVotePayload(payload) => self.acceptor.set_payload(payload),
             Command::AllowSaveState(allowed) => self.checkpoints.set_allowed(allowed),
             Command::InstallCheckpoint(checkpoint) => self.install_checkpoint(checkpoint),
@@ -402,6 +401,7 @@ impl Engine {
             self.subscription.deadline(&self.cx, &self.forwarder),
             self.heartbeats.deadline(&self.cx, &self.proposer),
             self.forwarder.deadline(&self.cx, &self.proposer, &self.subscription),
+            self.admitter.check_at,
             by_role,
             self.membership.deadline(&self.cx),
             self.reads.deadline(&self.cx),

@@ -17,6 +17,9 @@ pub const MAX_MEMBER_SET_COOKIE: usize = 8192;
 /// passes through every format and every language binding.
 pub const NON_VOTING: &str = "#non-voting";
 
+/// The suffix of a host name that marks a member as a witness. It comes before [`NON_VOTING`] [V7-72].
+pub const WITNESS: &str = "#witness";
+
 /// A member and its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
@@ -31,7 +34,7 @@ pub struct Node {
     /// Port of the application. Up to version 3, messages carry it instead of the learn port [WIRE-70].
     pub app_port: u16,
     /// The host name: up to 255 arbitrary bytes, stored without a terminating NUL. It may be an IPv6 address,
-    /// and may end in [`NON_VOTING`].
+    /// and may end in [`WITNESS`] and [`NON_VOTING`].
     pub host_name: Bytes,
 }
 
@@ -59,17 +62,31 @@ impl Node {
             return self.clone();
         }
         let host_name = if yes {
-            self.host_name.slice(..self.host().len())
+            self.host_name.slice(..self.host_name.len() - NON_VOTING.len())
         } else {
-            [self.host(), NON_VOTING.as_bytes()].concat().into()
+            [&self.host_name, NON_VOTING.as_bytes()].concat().into()
         };
         Node { host_name, ..self.clone() }
     }
 
-    /// The host name without the mark of a non-voting member.
+    /// Whether the member stores the log and checkpoints without running the service.
+    #[must_use]
+    pub fn is_witness(&self) -> bool {
+        self.host_name[self.host().len()..].starts_with(WITNESS.as_bytes())
+    }
+
+    /// A copy of this node that is a witness.
+    #[must_use]
+    pub fn as_witness(&self) -> Node {
+        let host_name = [self.host(), WITNESS.as_bytes()].concat().into();
+        Node { host_name, ..self.clone() }.voting(self.is_voting())
+    }
+
+    /// The host name without the marks of a witness and of a non-voting member.
     #[must_use]
     pub fn host(&self) -> &[u8] {
-        self.host_name.strip_suffix(NON_VOTING.as_bytes()).unwrap_or(&self.host_name)
+        let name = self.host_name.strip_suffix(NON_VOTING.as_bytes()).unwrap_or(&self.host_name);
+        name.strip_suffix(WITNESS.as_bytes()).unwrap_or(name)
     }
 
     /// Whether other machines may reach this address. Of names, only `localhost` counts as loopback: another
@@ -133,6 +150,18 @@ pub enum MemberSetError {
     /// All members are non-voting.
     #[error("no member of the set votes")]
     NoVoter,
+    /// A witness votes beside a single full member, whose loss would stop the set all the same.
+    #[error(
+        "a set with a witness needs two voters that run the service: replace the member in one change, or \
+         remove the witness first (see docs/SITES.md#the-witness)"
+    )]
+    TooFewFullVoters,
+    /// The witnesses alone are a majority.
+    #[error("the witnesses would be a majority, so add voters that run the service, or remove a witness")]
+    TooManyWitnesses,
+    /// In this version a witness could not give up the lead.
+    #[error("a set with a witness needs protocol version 5 or higher")]
+    TooOldForWitness,
 }
 
 impl MemberSet {
@@ -141,6 +170,21 @@ impl MemberSet {
     /// # Errors
     /// If the set is invalid for `version`.
     pub fn verify(&self, version: ProtocolVersion) -> Result<(), MemberSetError> {
+        self.verify_entries(version)?;
+        if self.voters().next().is_none() {
+            return Err(MemberSetError::NoVoter);
+        }
+        if self.has_witness() && !version.has_relinquish() {
+            return Err(MemberSetError::TooOldForWitness);
+        }
+        self.verify_witnesses()
+    }
+
+    /// The part of [`verify`](Self::verify) that also holds for a part of a set.
+    ///
+    /// # Errors
+    /// If an entry is invalid for `version`.
+    pub fn verify_entries(&self, version: ProtocolVersion) -> Result<(), MemberSetError> {
         if self.nodes.is_empty() {
             return Err(MemberSetError::Empty);
         }
@@ -168,10 +212,44 @@ impl MemberSet {
                 return Err(MemberSetError::IdNotNumeric { id: node.id, version });
             }
         }
-        if self.voters().next().is_none() {
-            return Err(MemberSetError::NoVoter);
-        }
         Ok(())
+    }
+
+    /// Checks that the witnesses leave two full voters, and a full one in every majority [V7-72].
+    ///
+    /// # Errors
+    /// If they do not.
+    pub fn verify_witnesses(&self) -> Result<(), MemberSetError> {
+        if self.has_voting_witness() && self.full_voters().count() < 2 {
+            Err(MemberSetError::TooFewFullVoters)
+        } else if self.has_majority(|member| self.is_witness(member)) {
+            Err(MemberSetError::TooManyWitnesses)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The members that vote and run the service.
+    pub fn full_voters(&self) -> impl Iterator<Item = &Node> {
+        self.voters().filter(|node| !node.is_witness())
+    }
+
+    /// Whether `id` is a member and a witness.
+    #[must_use]
+    pub fn is_witness(&self, id: MemberId) -> bool {
+        self.get(id).is_some_and(Node::is_witness)
+    }
+
+    /// Whether any member is a witness, with or without a vote.
+    #[must_use]
+    pub fn has_witness(&self) -> bool {
+        self.nodes.iter().any(Node::is_witness)
+    }
+
+    /// Whether a majority can include a witness.
+    #[must_use]
+    pub fn has_voting_witness(&self) -> bool {
+        self.voters().any(Node::is_witness)
     }
 
     /// The members that vote.
@@ -281,6 +359,36 @@ mod tests {
                 assert_eq!(both.verify(version), expected, "{other:?}");
             }
         }
+    }
+
+    /// [V7-72]
+    #[test]
+    fn the_marks_of_a_member_are_independent() {
+        let full = Node { host_name: "db".into(), ..node("1", 1) };
+        let joining = full.as_witness().voting(false);
+        assert_eq!(joining.host_name, "db#witness#non-voting");
+        assert_eq!(full.voting(false).as_witness(), joining);
+        assert_eq!(joining.as_witness(), joining);
+        assert_eq!(joining.voting(true).host_name, "db#witness");
+        assert!(joining.is_witness() && !joining.is_voting() && joining.host() == b"db");
+        assert!(!full.is_witness() && !full.voting(false).is_witness());
+    }
+
+    /// [V7-72]
+    #[test]
+    fn witnesses_leave_two_full_voters_and_one_in_every_majority() {
+        let verify = |full: u32, witnesses: u32| {
+            let member = |number: u32| node(&number.to_string(), 1);
+            let witnesses = (1..=witnesses).map(|number| member(100 + number).as_witness());
+            set((1..=full).map(member).chain(witnesses).collect()).verify(ProtocolVersion::V6)
+        };
+        for (full, witnesses) in [(1, 0), (2, 1), (4, 1), (2, 2), (3, 2)] {
+            assert_eq!(verify(full, witnesses), Ok(()), "{full} and {witnesses}");
+        }
+        assert_eq!([verify(1, 1), verify(0, 1)], [Err(MemberSetError::TooFewFullVoters); 2]);
+        assert_eq!(verify(2, 3), Err(MemberSetError::TooManyWitnesses));
+        let three = set(vec![node("1", 1), node("2", 1), node("3", 1).as_witness()]);
+        assert_eq!(three.verify(ProtocolVersion::V4), Err(MemberSetError::TooOldForWitness));
     }
 
     /// [WIRE-1] [PROTO-3]

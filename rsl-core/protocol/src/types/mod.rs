@@ -23,7 +23,7 @@ pub use member_id::{MAX_MEMBER_ID, MemberId, MemberIdError};
 #[doc(hidden)]
 pub use member_map::MemberMap;
 pub use members::{
-    Configuration, MAX_HOST_NAME, MAX_MEMBER_SET_COOKIE, MemberSet, MemberSetError, NON_VOTING, Node,
+    Configuration, MAX_HOST_NAME, MAX_MEMBER_SET_COOKIE, MemberSet, MemberSetError, NON_VOTING, Node, WITNESS,
 };
 pub use rare::RareBranch;
 pub use text::Escaped;

@@ -88,8 +88,14 @@ branches! {
     LeaseRead,
     /// A forwarded request goes to the next primary.
     ForwardedAgain,
-    /// An overloaded member holds writes back.
+    /// A member holds writes back for lack of credit.
     WritesHeld,
+    /// A primary refuses a batch that it has held for too long.
+    HeldBatchRefused,
+    /// A write has waited for the clocks or the version, and gets its time from the node.
+    StampedByNode,
+    /// A report of a clock has arrived late, so the member asks for another.
+    ClockAskedAgain,
     /// A member stands for election because the primary asks it to.
     TookOver,
     /// A primary cannot commit any vote, and lets the others elect a successor.
@@ -159,6 +165,22 @@ branches! {
     SlowedForSuccessor,
     /// A replica does not start a new set, because its directory lacks the mark of `rsl init`.
     AwaitedMark,
+    /// A member delays its election, so that one with a higher rank can win.
+    LeftElectionToHigherRank,
+    /// A primary hands over to a member with a higher priority.
+    YieldedToHigherRank,
+    /// A primary keeps the lead from a member with a higher priority, because that one has lost it lately.
+    PutOffFailingMember,
+    /// A witness leads for one empty entry, because no full member could be elected without that.
+    WitnessLed,
+    /// A witness copies a checkpoint, so that it can delete logs.
+    WitnessCopied,
+    /// A digest enters the log without a majority of the full voters, because a witness stands in for them.
+    DigestUnopposed,
+    /// The log records that the full voters beside a witness differ, and have no majority.
+    DigestsTied,
+    /// A replica passes over a source of a copy, because another one is nearer.
+    FarSourceAvoided,
 }
 
 thread_local! {

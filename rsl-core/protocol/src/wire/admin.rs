@@ -52,13 +52,9 @@ pub enum Request {
     Transfer(MemberId),
     /// Begins to save a checkpoint of this decree or a later one.
     Checkpoint(Decree),
-    /// A [`Copy`](Request::Copy) for a backup that ends before `pause_ms`. A replica refuses it.
-    Backup,
     /// Asks a primary to copy a checkpoint of this decree or a later one from another member. A replica that
     /// is not primary, or is the only voter, saves the checkpoint itself.
     CopyCheckpoint(Decree),
-    /// A [`Copy`](Request::Copy) for a member that ends before `pause_ms`. A replica refuses it.
-    State(Decree),
     /// Requests a copy of the application's state on disk, with keep-alives. A member needs no permission for
     /// it. A backup needs one, and gets the newest checkpoint if the state is in memory.
     Copy {
@@ -95,6 +91,9 @@ pub enum Request {
     /// Tells the primary to reset the time of the set to the time that a majority of the members' clocks
     /// show.
     ResetTime,
+    /// Lets the version of the set rise to that of the receiver's build. The order expires after a few
+    /// seconds, so the tool repeats it until the version has risen.
+    FinishUpgrade,
     /// Requests a membership change, and may be sent to any member. The reply is [`Wanted`] once the set has
     /// stored the request or completed the change. If that takes more than a few seconds, the reply is
     /// [`Answer::Waits`], and the tool must retry.
@@ -371,12 +370,7 @@ impl Request {
                 out.put_u64_le(decree.0);
                 Ok(())
             }),
-            Request::Backup => empty_frame(request::BACKUP),
             Request::CopyCheckpoint(decree) => frame(request::COPY_CHECKPOINT, |out| {
-                out.put_u64_le(decree.0);
-                Ok(())
-            }),
-            Request::State(decree) => frame(request::STATE, |out| {
                 out.put_u64_le(decree.0);
                 Ok(())
             }),
@@ -395,6 +389,7 @@ impl Request {
             Request::Check => empty_frame(request::CHECK),
             Request::TakeState(id) => frame(request::TAKE_STATE, |out| put_member_id(*id, LAYOUT, out)),
             Request::ResetTime => empty_frame(request::RESET_TIME),
+            Request::FinishUpgrade => empty_frame(request::FINISH_UPGRADE),
             Request::ChooseState => empty_frame(request::CHOOSE_STATE),
             Request::CopyWithin { set, at_least, pause_ms, is_spare } => frame(request::STATE, |out| {
                 out.put_u64_le(at_least.0);
@@ -440,6 +435,7 @@ impl Request {
             request::CHECK => Request::Check,
             request::TAKE_STATE => Request::TakeState(reader.member_id(LAYOUT)?),
             request::RESET_TIME => Request::ResetTime,
+            request::FINISH_UPGRADE => Request::FinishUpgrade,
             request::CHOOSE_STATE => Request::ChooseState,
             request::BACKUP => Request::read_copy(None, &mut reader)?,
             request::STATE => Request::read_copy(Some(Decree(reader.u64("decree")?)), &mut reader)?,
@@ -447,12 +443,8 @@ impl Request {
         })
     }
 
-    /// Reads the optional fields of a `Backup`, or of a `State` with the decree `at_least`. They make either
-    /// request a `Copy`, and the identity of a set makes the latter a `CopyWithin`.
+    /// Reads the fields of a `Copy` that follow `at_least`. The identity of a set makes it a `CopyWithin`.
     fn read_copy(at_least: Option<Decree>, reader: &mut Reader<'_>) -> Result<Request, DecodeError> {
-        if reader.remaining() == 0 {
-            return Ok(at_least.map_or(Request::Backup, Request::State));
-        }
         let pause_ms = reader.u32("pause")?;
         let is_spare = reader.u8("spare")? != 0;
         let set = reader.array("set").ok().and_then(SetId::from_bytes);

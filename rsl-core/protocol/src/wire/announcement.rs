@@ -1,5 +1,5 @@
 //! The announcement, a trailer that a replica appends to its status messages and `Join` messages. It gives
-//! the sender's version, process, directory, set and addresses. Legacy replicas ignore the
+//! the sender's release, process, directory, set and addresses. Legacy replicas ignore the
 //! trailer [PROTO-32].
 
 use std::net::Ipv4Addr;
@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{Reader, put_ballot};
 use super::parcel::Field as _;
-use super::{DecodeError, EncodeError, Message, Statement, Supplement, checksum, parcel};
+use super::{DecodeError, EncodeError, Message, Release, Statement, Supplement, checksum, parcel};
 use crate::types::{Decree, DirectoryId, ProtocolVersion, SetClaim, SetId, SetProposal};
 
 /// The first bytes of the trailer.
@@ -20,10 +20,9 @@ const MAGIC: &[u8; 8] = b"RSLHELLO";
 const STATEMENT_MAGIC: &[u8; 8] = b"RSLSTATE";
 /// The size of the fields that every announcement has.
 const MIN_SIZE: u16 = 161;
-/// The encoded size of `Announcement::passed`. Some replies carry that field after the common fields.
-const PASSED_SIZE: u16 = 8;
-/// The placeholder that is encoded when `passed` is `None` and further fields follow.
-const NOT_PASSED: Decree = Decree(u64::MAX);
+/// Fills a field that no receiver uses, if further fields follow it. Release 2.0.0 may put a decree there.
+const FILLER: u64 = u64::MAX;
+const FILLER_SIZE: u16 = 8;
 /// The size of the address of a lane (an additional, faster connection).
 const LANE: u16 = 32;
 /// The encoded size of the voting status, which is the last field. It is shorter than a `LaneAddress`, so the
@@ -44,7 +43,8 @@ const MESSAGE_LENGTH: std::ops::Range<usize> = 2..6;
 pub struct Announcement {
     /// The highest protocol version that the sender understands.
     pub highest_version: u16,
-    /// The sender's features, one bit each, up to bit 31.
+    /// The sender's features, one bit each, and the number of its [`Release`]. Only the lower 32 bits are
+    /// used.
     pub features: u64,
     /// The maximum length of a vote that the sender accepts. It is encoded in the upper 32 bits of the
     /// features. Zero there means `None`.
@@ -61,9 +61,6 @@ pub struct Announcement {
     pub rsl_port: u16,
     /// The port on which the sender serves its log.
     pub learn_port: u16,
-    /// In a StatusResponse: the vote that the sender proposed for this decree is chosen. Receivers ignore it,
-    /// and it keeps its place in the format.
-    pub passed: Option<Decree>,
     /// The sender's end of a lane (an additional, faster connection) that the sender offers or accepts on
     /// this connection.
     pub lane: Option<LaneAddress>,
@@ -97,36 +94,25 @@ pub enum VotingStatus {
 pub struct LaneAddress(pub [u8; LANE as usize]);
 
 impl Announcement {
-    /// A copy of this announcement with the fields that vary from message to message: a chosen decree, and
-    /// the sender's `LaneAddress`.
+    /// A copy of this announcement with the sender's `LaneAddress`, which varies from message to message.
     #[must_use]
-    pub const fn with(self, passed: Option<Decree>, lane: Option<LaneAddress>) -> Announcement {
-        Announcement { passed, lane, ..self }
+    pub const fn with_lane(self, lane: Option<LaneAddress>) -> Announcement {
+        Announcement { lane, ..self }
     }
 
-    /// The feature bit of replicas that know votes with a [`Link`](super::Link).
-    pub const LINKS: u64 = 1;
+    /// The feature bits that every member sends. Release 2.0.0 and its tool test them one by one, and take a
+    /// member without them for a legacy one, or for too old. That release also sends the bits 64 and 128, so
+    /// those can never get another meaning.
+    const COMMON_FEATURES: u64 = 1 | 8 | 16 | 32 | Announcement::REQUEST_HASHES;
     /// The feature bit of replicas that accept [lanes](crate::wire::LaneAddress), which are additional,
     /// faster connections.
     pub const LANES: u64 = 2;
     /// The feature bit of replicas that accept a trunk as an additional connection (a lane) [V7-28].
     pub const TRUNKS: u64 = 4;
-    /// The feature bit for three capabilities: non-voting members, leadership transfer, and describing the
-    /// set on the learn port.
-    pub const OPERATIONS: u64 = 8;
-    /// The feature bit of replicas that send and understand [receipts](super::Named::Receipt), which confirm
-    /// that a long message is still arriving.
-    pub const RECEIPTS: u64 = 16;
-    /// The feature bit of replicas that understand [`MemberNote`](super::Named::MemberNote) messages, which
-    /// coordinate a change of the members.
-    pub const WISHES: u64 = 32;
-    /// The feature bit of replicas whose `Replicated` reads requests with an idempotency key.
-    pub const KEYS: u64 = 64;
-    /// The feature bit of replicas whose `Replicated` understands command positions that also say which set's
-    /// history they belong to.
-    pub const NAMED_POSITIONS: u64 = 128;
     /// The feature bit of replicas whose `Replicated` reads idempotency keys with the hash of a request.
     pub const REQUEST_HASHES: u64 = 256;
+    /// The feature bit of a process that runs as a witness. It lies above the number of the release [V7-72].
+    pub const WITNESS: u64 = 1 << 24;
 
     /// The announcement of a process that knows nothing about its set yet.
     #[must_use]
@@ -141,7 +127,7 @@ impl Announcement {
         let highest_version = ProtocolVersion::V6.number();
         Announcement {
             highest_version,
-            features: Announcement::LINKS | Announcement::OPERATIONS,
+            features: Announcement::COMMON_FEATURES | Release::CURRENT.bits(),
             max_vote_len: None,
             incarnation,
             directory,
@@ -149,7 +135,6 @@ impl Announcement {
             ip,
             rsl_port,
             learn_port,
-            passed: None,
             lane: None,
             voting_status: None,
             statement: None,
@@ -167,9 +152,8 @@ impl Announcement {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let has_later_fields = self.lane.is_some() || self.voting_status.is_some();
-        let passed = if has_later_fields { self.passed.or(Some(NOT_PASSED)) } else { self.passed };
         let size = MIN_SIZE
-            + passed.map_or(0, |_| PASSED_SIZE)
+            + if has_later_fields { FILLER_SIZE } else { 0 }
             + self.lane.map_or(0, |_| LANE)
             + self.voting_status.map_or(0, |_| VOTING_STATUS_SIZE);
         let statement_size = STATEMENT_MAGIC.len() + self.statement.size() + self.supplement.size();
@@ -186,8 +170,8 @@ impl Announcement {
         out.put_u16_le(self.rsl_port);
         out.put_u16_le(self.learn_port);
 
-        if let Some(passed) = passed {
-            out.put_u64_le(passed.0);
+        if has_later_fields {
+            out.put_u64_le(FILLER);
         }
         if let Some(lane) = self.lane {
             out.put_slice(&lane.0);
@@ -260,7 +244,8 @@ impl Announcement {
         let ip = Ipv4Addr::from(reader.array::<4>("address")?);
         let rsl_port = reader.u16("rsl port")?;
         let learn_port = reader.u16("learn port")?;
-        let passed = reader.u64("passed decree").ok().map(Decree).filter(|&passed| passed != NOT_PASSED);
+        // The shortest announcement ends before the filler.
+        let _ = reader.skip("filler", FILLER_SIZE.into());
         let lane = reader.array("lane").ok().map(LaneAddress);
         let voting_status = match (reader.u64("generation"), reader.u64("decree").map(Decree)) {
             (Ok(IN_DOUBT), Ok(_)) => Some(VotingStatus::InDoubt),
@@ -277,7 +262,6 @@ impl Announcement {
             ip,
             rsl_port,
             learn_port,
-            passed,
             lane,
             voting_status,
             statement: None,

@@ -67,6 +67,26 @@ bodies! {
         pub id: BatchId,
         /// The requests, each at least one byte long.
         pub requests: Vec<Bytes>,
+        /// What the primary needs to schedule the batch. `None` if the sender uses no credit.
+        pub timing: Option<BatchTiming>,
+    }
+
+    /// Says how urgent and how costly a batch is [V7-68]. It is embedded in `Forward`, so no field can be
+    /// added.
+    #[derive(Copy)]
+    pub struct BatchTiming {
+        /// How long the first request has waited at the sender.
+        pub waited: Duration,
+        /// After this time, some request would need over half its timeout.
+        pub pressed_in: Duration,
+        /// After this time, no request could be answered in time.
+        pub late_in: Duration,
+        /// The timeout of the request that expires first.
+        pub timeout: Duration,
+        /// The time that the requests are expected to take in `apply`.
+        pub work: Duration,
+        /// The sender sends no further batch until one is placed or refused.
+        pub fills_window: bool,
     }
 
     /// Says which log entry contains the batches that a secondary has forwarded to the primary.
@@ -102,6 +122,10 @@ bodies! {
         /// The ballot of the member's newest durable entry, encoded as a sortable number (its
         /// [rank](super::Reach::rank)).
         pub ballot: Option<u64>,
+        /// The member's setting `lead_priority`, unless that has its default [V7-71].
+        pub lead_priority: Option<u32>,
+        /// Set if the member compresses its checkpoints [V7-75].
+        pub compresses: Option<()>,
     }
 
     /// What the members tell each other several times a second while an operator wants to change the
@@ -212,11 +236,17 @@ bodies! {
         pub checked: Option<Checked>,
         /// Why the sender's last digest has failed.
         pub failed_digest: Option<Bytes>,
-        /// The sender's setting `max_set_version` [V7-53].
+        /// The version above which the set must not rise now. To a tool, a member reports only its setting
+        /// `max_set_version` here [V7-53].
         pub max_set_version: Option<u32>,
         /// Whether a build with the version of the set could start on the sender's files. `None` if the
         /// sender keeps no files for a rollback [V7-63].
         pub has_way_back: Option<bool>,
+        /// Set if the sender holds the version until an operator's order. No order lifts `max_set_version`
+        /// above this value, which is the sender's setting of that name, or else the highest number.
+        pub max_by_order: Option<u32>,
+        /// The version to which an operator, or the founding of the set, wants it to rise now.
+        pub ordered_version: Option<u32>,
     }
 
     /// The part of a [`ServiceReport`] about the sender's state. No field can be added, because this struct

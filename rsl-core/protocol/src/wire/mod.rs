@@ -10,6 +10,7 @@
 //! | `id_fields.rs` | the stored form of the member ids in a message, for tools |
 //! | `announcement.rs` | the trailer in which a replica describes itself |
 //! | `statement.rs` | the part of that trailer by which members check each other |
+//! | `release.rs` | the number of the sender's release, in that trailer |
 //! | `lane_trailer.rs` | the trailer in which a learner offers a lane |
 //! | `numbered.rs` | status queries with a number, and what their answers add |
 //! | `parcel.rs`, `bodies.rs` | messages with a body of our own: their bytes, and their fields |
@@ -44,6 +45,7 @@ mod named;
 mod numbered;
 pub mod packet;
 mod parcel;
+mod release;
 mod statement;
 mod traits;
 mod vote;
@@ -52,8 +54,8 @@ mod wish;
 pub use announcement::{Announcement, LaneAddress, VotingStatus};
 pub(crate) use announcement::{put_claim, read_claim};
 pub use bodies::{
-    BatchId, Echo, Forward, Heartbeat, HeartbeatResponse, MemberNote, Placement, Reminder, ServiceReport,
-    StateReport, Summary, WishOffer,
+    BatchId, BatchTiming, Echo, Forward, Heartbeat, HeartbeatResponse, MemberNote, Placement, Reminder,
+    ServiceReport, StateReport, Summary, WishOffer,
 };
 pub use checked::Checked;
 pub use checksum::{Checksum, checksum, combine};
@@ -72,6 +74,7 @@ pub use message::{
 pub use named::{Kind, Named};
 pub use numbered::{Doubt, InquiryResponse, ReadIndexResponse};
 pub use packet::{PACKET_HEADER_SIZE, PacketDecoder, encode_packet, packet_header, packet_limit};
+pub use release::Release;
 pub use statement::{HistorySample, ListHash, Reach, Refusal, Statement, Supplement};
 pub use traits::MessageTraits;
 pub use vote::{Link, Vote, VoteContent};

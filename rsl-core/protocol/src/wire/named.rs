@@ -27,12 +27,12 @@ use super::bodies::{
     BatchId, Forward, Heartbeat, HeartbeatResponse, MemberNote, Placement, Reminder, ServiceReport, Summary,
 };
 use super::numbered::{self, InquiryResponse, ReadIndexResponse};
-use super::traits::{INQUIRY_RESPONSE, PARCEL, PROMPT_QUERY};
+use super::traits::{INQUIRY_RESPONSE, PARCEL, PING, PROMPT_QUERY};
 use super::{
     Bootstrap, DecodeError, Header, Join, Message, MessageId, MessageTraits, Prepare, PrepareAccepted,
     StatusResponse, Vote, parcel,
 };
-use crate::types::{Ballot, Decree, MemberId};
+use crate::types::{Ballot, Decree, Instant, MemberId};
 
 /// Makes [`Named`], [`Kind`] and the conversions from the table below.
 macro_rules! messages {
@@ -44,7 +44,7 @@ macro_rules! messages {
     ) => {
         /// A message, named for its meaning and not for the legacy message (the envelope) that carries it.
         ///
-        /// A parcel ([`Heartbeat`](Named::Heartbeat) to [`Successor`](Named::Successor)) transmits neither
+        /// A parcel ([`Heartbeat`](Named::Heartbeat) to [`Pong`](Named::Pong)) transmits neither
         /// `header.decree` nor `header.ballot.member`. So the receiver compares ballots by `ballot.id` alone.
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[non_exhaustive]
@@ -273,6 +273,10 @@ messages! {
         /// The primary is about to give up its leadership, and the named member should start the first
         /// election.
         15 => Successor(MemberId): PARCEL,
+        /// Measures the round trip to a possible source of a copy. The sender may not be a member yet.
+        16 => Ping(Instant): PING,
+        /// The answer to a `Ping`, which repeats the time in it.
+        17 => Pong(Instant): PING,
     }
     others {
         /// A non-voting member, or a member that lacks the application's state, has logged a vote. The

@@ -63,8 +63,8 @@ bodies! {
         pub ballot: u64,
     }
 
-    /// A hash of a list of members: their ids, and whether each of them votes. Addresses and order do not
-    /// count, because each machine may have its own names for the others.
+    /// A hash of a list of members: their ids, and whether each votes or is a witness. Addresses and order do
+    /// not count, because each machine may have its own names for the others.
     #[derive(Copy)]
     pub struct ListHash {
         sum: u64,
@@ -109,7 +109,7 @@ impl ListHash {
     }
 
     /// One hash for each member, in ascending order. Each hash covers the member's id, and whether the member
-    /// votes.
+    /// votes or is a witness.
     #[must_use]
     pub fn entries(members: &MemberSet) -> Vec<u64> {
         let mut entries: Vec<u64> = members.nodes.iter().map(ListHash::entry).collect();
@@ -118,7 +118,7 @@ impl ListHash {
     }
 
     fn entry(node: &Node) -> u64 {
-        mix(checksum(node.id.as_bytes()) ^ u64::from(node.is_voting()))
+        mix(checksum(node.id.as_bytes()) ^ u64::from(node.is_voting()) ^ (u64::from(node.is_witness()) << 1))
     }
 
     /// The hash as one number.

@@ -45,6 +45,8 @@ pub(super) const INQUIRY_RESPONSE: MessageTraits =
 /// The default traits of the messages that only this library knows (parcels). They are sent at once, on a
 /// connection that the sender opened.
 pub(super) const PARCEL: MessageTraits = MessageTraits { is_from_member: true, ..NONE };
+/// The traits of a ping and its answer. A replica that has been invited has only the inviter's connection.
+pub(super) const PING: MessageTraits = MessageTraits { is_answer: true, ..NONE };
 
 impl MessageId {
     /// The properties of the legacy message with this id.

@@ -186,8 +186,8 @@ pub enum Obstacle {
     LegacyPrimary(MemberId),
     /// A later request for other members, or a forced change, has replaced this request.
     Replaced,
-    /// The primary has never heard from these members, so it does not know whether their release supports
-    /// non-voting members.
+    /// The primary has never heard from these members, so it does not know whether they run the legacy
+    /// library, which lacks non-voting members.
     UnknownRelease(Vec<MemberId>),
     /// The primary is to lose its vote, and these members have not become primary in its place.
     NoSuccessor(Vec<MemberId>),

@@ -10,17 +10,18 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rsl_core_protocol::types::RareBranch;
-use rsl_sim::{Excuse, Outcome, Profile, Scope, shrink, simulate};
+use rsl_sim::{Excuse, Outcome, Profile, Scope, has_witness, shrink, simulate};
 
 const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging|releases|overload] [--json] [--keep-going]
-               [--jobs N] [--no-shrink] [--reach-all]
+               [--jobs N] [--no-shrink] [--reach-all] [--witnesses]
        rsl-sim --seed N [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging|releases|overload] [--log full]
 
 Every seed is one simulated cluster. Exit code 1 when a rule was broken; the seed, the faults that it takes (not with
 --no-shrink, which saves their search) and the command that replays it are printed. The same seed always goes the same
 way: its trace hash says so. Clusters run in N threads, as many as there are processors unless told; the output does not
 depend on it. The summary names the rare branches of engine and replay that no seed reaches; with --reach-all the exit
-code is then 1. It is also 1 when more runs need an excuse than the ceilings of the profile and chance allow.";
+code is then 1. It is also 1 when more runs need an excuse than the ceilings of the profile and chance allow. --witnesses
+leaves out the seeds whose sets have no witness.";
 
 /// Like the macro of std, but it does not panic when the reader has gone:
 /// `rsl-sim --seed 1 --log full | head`.
@@ -52,6 +53,7 @@ struct Options {
     jobs: usize,
     shrink: bool,
     reach_all: bool,
+    only_witnesses: bool,
 }
 
 fn parse() -> Option<Options> {
@@ -64,6 +66,7 @@ fn parse() -> Option<Options> {
         jobs: thread::available_parallelism().map_or(1, NonZero::get),
         shrink: true,
         reach_all: false,
+        only_witnesses: false,
     };
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
@@ -99,6 +102,7 @@ fn parse() -> Option<Options> {
             "--json" => options.json = true,
             "--keep-going" => options.keep_going = true,
             "--jobs" => options.jobs = arguments.next()?.parse().ok().filter(|jobs| *jobs > 0)?,
+            "--witnesses" => options.only_witnesses = true,
             "--reach-all" => options.reach_all = true,
             "--no-shrink" => options.shrink = false,
             _ => return None,
@@ -168,12 +172,17 @@ fn simulate_all(options: &Options, mut should_continue: impl FnMut(Outcome) -> b
         }
         return;
     }
+    let is_wanted = |seed: &u64| !options.only_witnesses || has_witness(*seed, options.profile);
     let next = AtomicU64::new(options.seeds.start);
     let is_cancelled = AtomicBool::new(false);
-    let work = |sender: mpsc::Sender<Outcome>| {
+    let work = |sender: mpsc::Sender<(u64, Option<Outcome>)>| {
         while !is_cancelled.load(Ordering::Relaxed) {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if !options.seeds.contains(&seed) || sender.send(simulate(seed, options.profile, None)).is_err() {
+            if !options.seeds.contains(&seed) {
+                return;
+            }
+            let outcome = is_wanted(&seed).then(|| simulate(seed, options.profile, None));
+            if sender.send((seed, outcome)).is_err() {
                 return;
             }
         }
@@ -188,11 +197,11 @@ fn simulate_all(options: &Options, mut should_continue: impl FnMut(Outcome) -> b
         // The threads finish in any order, so an outcome waits here until all lower seeds are reported.
         let mut unreported = BTreeMap::new();
         let mut next_to_report = options.seeds.start;
-        for outcome in outcomes {
-            unreported.insert(outcome.seed, outcome);
+        for (seed, outcome) in outcomes {
+            unreported.insert(seed, outcome);
             while let Some(outcome) = unreported.remove(&next_to_report) {
                 next_to_report += 1;
-                if !should_continue(outcome) {
+                if outcome.is_some_and(|outcome| !should_continue(outcome)) {
                     is_cancelled.store(true, Ordering::Relaxed);
                     return;
                 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::excuses::Excuse;
 use super::soundness::{nodes_of, voters_of};
-use crate::plan::{member, node_of};
+use crate::plan::{Fault, member, node_of};
 use crate::world::clients::Way;
 use crate::world::network::ProcessId;
 use crate::world::{Check, Phase, World};
@@ -42,6 +42,8 @@ enum Task {
     /// The backlog of requests has to end first, because a forwarded request would be queued after it.
     EndRequests,
     Forward,
+    /// The member gets the lead by itself, if its rank is above the primary's [V7-71].
+    Outrank,
     TakeOver,
 }
 
@@ -81,14 +83,24 @@ impl World<'_> {
         let is_primary_ours = !self.is_legacy(primary);
         // Version 1 has no primary cookie, in which forwarded requests travel.
         let takes_forwarded = is_primary_ours && status.version.has_primary_cookie();
+        let can_lead =
+            is_primary_ours && !self.is_witness(node) && voters_of(&status.state_members).contains(&node);
         Some(match task {
-            Task::BeReady | Task::Read => true,
+            Task::BeReady => true,
+            Task::Read => !self.is_witness(node),
             Task::Report => status.version.has_primary_cookie(),
             // A primary has a backlog even if it cannot forward, and the next task would wait for it.
             Task::EndRequests => takes_forwarded,
             Task::Forward => takes_forwarded && self.can_forward(node),
-            Task::TakeOver => is_primary_ours && voters_of(&status.state_members).contains(&node),
+            Task::Outrank => can_lead && status.version.has_payload() && self.outranks(node, primary),
+            Task::TakeOver => can_lead,
         })
+    }
+
+    /// Whether `node` has a higher rank than `primary`, and no operator can have chosen that primary.
+    fn outranks(&self, node: usize, primary: usize) -> bool {
+        let has_transfers = self.plan.faults.iter().any(|(_, fault)| matches!(fault, Fault::HandOver { .. }));
+        !has_transfers && self.plan.sites.priority_of(node) > self.plan.sites.priority_of(primary)
     }
 
     fn has_done(&self, examination: &Examination) -> bool {
@@ -113,19 +125,24 @@ impl World<'_> {
                     && open.all(|token| is_late && process.machine.forwarded.contains(token))
             }
             Task::Forward => self.checker.has_acknowledged(examination.token),
-            Task::TakeOver => process.node.role() == Role::Primary && process.state.request_queue.is_open(),
+            Task::Outrank | Task::TakeOver => {
+                process.node.role() == Role::Primary && process.state.request_queue.is_open()
+            }
         }
     }
 
     fn give_task(&mut self, pid: ProcessId, examination: &mut Examination) -> Check {
         match examination.task {
-            Task::BeReady | Task::Report | Task::EndRequests => {}
+            Task::BeReady | Task::Report | Task::EndRequests | Task::Outrank => {}
             Task::Read => self.begin_read(pid),
             Task::Forward => {
                 let timeout = self.time_bound(0) / 3;
-                let Some(request) = self.request(pid, Way::Anywhere(timeout))? else { return Ok(()) };
+                let write = self.next_write(pid, Way::Anywhere(timeout))?;
+                if write.early.is_some() {
+                    return Ok(());
+                }
                 examination.token = self.requests;
-                self.forward(pid, request, timeout);
+                self.submit_write(pid, write, Some(timeout));
             }
             Task::TakeOver => self.give_event(pid, EngineEvent::HandOver(member(pid.node))),
         }
@@ -146,6 +163,8 @@ impl World<'_> {
             // After a start or a copy, readiness waits for a digest, which may be twenty digests
             // away [V7-58].
             Task::BeReady => self.plan.durations.digest * 20,
+            // The pause for a member that has kept failing doubles, so it is at most twice the time so far.
+            Task::Outrank => examination.since.since(Instant(0)) * 2,
             Task::Read | Task::EndRequests | Task::Forward | Task::TakeOver => Duration::ZERO,
         };
         // On a slow link, the requests that have piled up may make many long votes.
@@ -167,7 +186,8 @@ impl World<'_> {
                 Task::Report => self.set_task(0, Task::Read),
                 Task::Read => self.set_task(0, Task::EndRequests),
                 Task::EndRequests => self.set_task(0, Task::Forward),
-                Task::Forward => self.set_task(0, Task::TakeOver),
+                Task::Forward => self.set_task(0, Task::Outrank),
+                Task::Outrank => self.set_task(0, Task::TakeOver),
                 Task::TakeOver => self.begin_quiet(),
             }
             return Ok(());

@@ -109,7 +109,8 @@ impl World<'_> {
                 // A committed request must get its answer, unless its timeout has passed.
                 Action::GiveBack(writes) => {
                     for (write, fate) in writes {
-                        let is_in_time = write.until > process.clock.shows(self.now);
+                        let is_in_time =
+                            write.until.is_none_or(|until| until > process.clock.shows(self.now));
                         let is_owed_answer = is_in_time && committed.contains(&write.payload);
                         if *fate == Fate::Unknown && is_owed_answer {
                             let text = format!(

@@ -374,8 +374,8 @@ impl World<'_> {
     /// has executed a *backlog*: requests whose callers had given up. Returns whether the set gets more
     /// time.
     pub(super) fn adjust_load_for_overload(&mut self, decree: Decree) -> bool {
-        // `Replicated` refuses the excess, and has to keep answering [V7-68].
-        if self.plan.service.is_replicated {
+        // A set with credit refuses the excess, and has to keep answering [V7-68].
+        if self.plan.service.is_replicated || self.plan.all_watch_execution() {
             return false;
         }
         let has_backlog = self.checker.has_executed_abandoned_after(decree);

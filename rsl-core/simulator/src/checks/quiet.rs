@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use super::checker::Violation;
+use crate::plan::Plan;
 use crate::world::{Check, Phase, World};
 use rsl_core_protocol::types::Instant;
 
@@ -34,6 +35,8 @@ pub(crate) struct Quiet {
     until: Instant,
     /// What the set had done when the part began.
     before: Work,
+    /// The primary at that time.
+    leader: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +80,8 @@ impl World<'_> {
 
     fn begin_part(&mut self, part: Part) {
         let until = self.now + self.length_of_part();
-        self.phase = Phase::Quiet(Quiet { part, until, before: self.work_so_far() });
+        let leader = self.serving_primaries().last().map(|pid| pid.node);
+        self.phase = Phase::Quiet(Quiet { part, until, before: self.work_so_far(), leader });
     }
 
     fn work_so_far(&self) -> Work {
@@ -94,6 +98,7 @@ impl World<'_> {
     pub(crate) fn watch_quiet(&mut self, quiet: Quiet) -> Check {
         if self.now >= quiet.until {
             self.check_work(quiet)?;
+            self.check_lead(quiet)?;
             match quiet.part {
                 Part::UnderLoad { .. } => self.begin_part(Part::Idle),
                 Part::Idle => self.phase = Phase::Done,
@@ -104,6 +109,26 @@ impl World<'_> {
             self.submit_special(b"quiet", &[]);
             let part = Part::UnderLoad { next_request_at: self.now + self.length_of_part() / REQUESTS };
             self.phase = Phase::Quiet(Quiet { part, ..quiet });
+        }
+        Ok(())
+    }
+
+    /// Checks that ranks have not moved the lead of an idle set to an equal or a lower one [V7-71].
+    fn check_lead(&self, quiet: Quiet) -> Check {
+        let Plan { sites, preferred, node, .. } = &self.plan;
+        let goes_by_ranks = !sites.priorities.is_empty() && preferred.is_none() && !node.spreads_primaries;
+        let after = self.serving_primaries().last().map(|pid| pid.node);
+        let Some((before, after)) = quiet.leader.zip(after) else { return Ok(()) };
+        let is_idle = quiet.part == Part::Idle && self.work_so_far().digests == quiet.before.digests;
+        if goes_by_ranks
+            && is_idle
+            && before != after
+            && sites.priority_of(after) <= sites.priority_of(before)
+        {
+            return Err(Violation::new(
+                "V7-71",
+                format!("the lead moves from node {before} to node {after}"),
+            ));
         }
         Ok(())
     }

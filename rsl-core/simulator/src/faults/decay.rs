@@ -142,14 +142,13 @@ impl World<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Profile, simulate};
+    use crate::plan::{Plan, Profile};
     use rsl_core_protocol::types::RareBranch;
 
     /// [XFER-57]
     #[test]
     fn a_long_wait_for_the_turn_ends_well() {
-        let outcome = simulate(6, Profile::Belonging, None);
-        assert_eq!(outcome.violation, None);
-        assert!(outcome.rare[RareBranch::SavedOutOfTurn as usize] > 0, "the seed does not get there");
+        let plan = Plan { seed: 0, ..Plan::at_one_site(6, Profile::Belonging) };
+        crate::reach_outcome(&plan, |outcome, _| outcome.rare[RareBranch::SavedOutOfTurn as usize] > 0);
     }
 }

@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn no_state_counts_before_it_is_checked() {
         for (seed, branch) in [(13, DigestFailed), (74, LoadRefuted)] {
-            let plan = Plan::new(seed, Profile::Swarm);
+            let plan = Plan::at_one_site(seed, Profile::Swarm);
             // The plan has the defect. The timing decides whether a run meets it.
             let is_reached = (seed..seed + 60).any(|timing| {
                 let outcome = simulate_plan(&Plan { seed: timing, ..plan.clone() }, None);

@@ -203,9 +203,9 @@ impl World<'_> {
         })
     }
 
-    /// The process of each founder, or `None` while it is down.
+    /// The process of each founder that runs the service, or `None` while it is down.
     pub(crate) fn founder_processes(&self) -> impl Iterator<Item = Option<&Process>> + Clone {
-        self.nodes[..self.plan.initial].iter().map(|node| node.process.as_ref())
+        self.plan.full_founders().map(|node| self.process_at(node))
     }
 
     /// Whether all members run with their state, and have no repair under way.
@@ -347,7 +347,7 @@ impl World<'_> {
 
         if self.incident_state.submitted_at.is_none() {
             self.submit_with_time(primary, Time(wall_time.0 + 2 * YEAR));
-        } else if are_ahead[primary.node] == Some(true) {
+        } else if self.process_at(primary.node).and_then(is_ahead) == Some(true) {
             self.order(primary.node, Order::ResetTime);
         }
 

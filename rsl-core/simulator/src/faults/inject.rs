@@ -6,7 +6,6 @@ use super::decay::TransferKind;
 use crate::checks::written::Written;
 use crate::plan::{Fault, LONG_PACKET, Stop, member};
 use crate::world::app::{PAD, SAVE};
-use crate::world::clients::Way;
 use crate::world::disk::{Crash, Harm};
 use crate::world::network::ProcessId;
 use crate::world::process::Process;
@@ -308,7 +307,7 @@ impl World<'_> {
         }
 
         let pid = self.rng.pick(&primaries);
-        let Some(request) = self.request(pid, Way::Plain)? else { return Ok(()) };
+        let Some(request) = self.request(pid)? else { return Ok(()) };
         let token = self.requests;
         if self.submit(pid, request, Grouping::LastDecree)
             && let Some(process) = self.process(pid)

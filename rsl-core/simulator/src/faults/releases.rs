@@ -2,8 +2,8 @@
 //! usually has a bug that makes its state wrong (*spoils* it). That state must not spread to members with the
 //! earlier build. All other faults of the plan continue meanwhile.
 //!
-//! In some rollouts the operator holds the version with `max_set_version`, so that the set can go back after
-//! all members have run the new build.
+//! In some rollouts the version is held, by `max_set_version` or until `rsl finish-upgrade`, so that the set
+//! can go back after all members have run the new build.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,8 +14,7 @@ use rsl_core_protocol::types::{Decree, Instant};
 
 use crate::checks::checker::Violation;
 use crate::checks::excuses::Excuse;
-use crate::checks::soundness::voters_of;
-use crate::plan::{Incident, node_of};
+use crate::plan::{Incident, member, node_of};
 use crate::world::disk::Crash;
 use crate::world::process::Process;
 use crate::world::service::{Build, Flaw};
@@ -42,6 +41,8 @@ pub(crate) struct Release {
     upgraded: BTreeSet<usize>,
     /// The nodes that have been given the new build without `max_set_version` at some time.
     unheld: BTreeSet<usize>,
+    /// The operator has run `rsl finish-upgrade`.
+    has_ordered_rise: bool,
     /// The nodes whose earlier build has refused to start, because it can load none of their checkpoints.
     pub(crate) without_way_back: BTreeSet<usize>,
     /// The operator has given up the rollback, and has installed the new build again.
@@ -65,7 +66,8 @@ impl World<'_> {
     /// is over.
     pub(crate) fn roll_out(&mut self, flaw: Flaw) -> Result<bool, Violation> {
         let has_new_build = |node: &usize| self.nodes[*node].build.flaw.is_some();
-        let (upgraded, older): (Vec<usize>, Vec<usize>) = (0..self.nodes.len()).partition(has_new_build);
+        let (upgraded, older): (Vec<usize>, Vec<usize>) =
+            (0..self.nodes.len()).filter(|node| !self.is_witness(*node)).partition(has_new_build);
         let is_rollback_advised = self.any_member_advises("start the earlier one");
         let must_choose_state = self.any_member_advises("rsl choose-state");
         let are_upgraded_ready = upgraded.iter().all(|node| self.why_unready(*node).is_none());
@@ -82,7 +84,8 @@ impl World<'_> {
         let older_founders = older.iter().filter(|node| **node < self.plan.initial).count();
         // The chances are per 1000 steps. The set stays longest with a single founder on the earlier build.
         // A hold matters only once all members have the new build, so such a rollout gets there sooner.
-        let is_held_rollout = self.plan.service.holds_version && !is_complete;
+        let is_held = self.plan.service.holds_version || self.plan.service.awaits_order;
+        let is_held_rollout = is_held && !is_complete;
         let upgrade_chance = match (is_held_rollout, older_founders) {
             (true, _) => 1000,
             (false, 1) => 100,
@@ -126,8 +129,13 @@ impl World<'_> {
         !self.plan.faults.iter().any(|(_, fault)| fault.changes_members() || fault.makes_new_set())
     }
 
-    /// May take the next step of the rolling restart that removes `max_set_version`.
+    /// May run `rsl finish-upgrade`, and take the next step of the rolling restart that removes
+    /// `max_set_version`.
     fn maybe_lift_hold(&mut self) {
+        if self.plan.service.awaits_order && self.keeps_founders() && self.rng.chance(300) {
+            let node = self.rng.index(self.plan.initial);
+            self.release.has_ordered_rise |= self.order(node, Order::FinishUpgrade);
+        }
         let holder = (0..self.nodes.len()).find(|node| self.nodes[*node].build.max_set_version.is_some());
         let Some(node) = holder else { return };
         if self.keeps_founders() && self.rng.chance(500) {
@@ -137,12 +145,15 @@ impl World<'_> {
         }
     }
 
-    /// Checks that the version does not rise while a founder has never run the new build without
-    /// `max_set_version` [V7-53].
+    /// Checks that the version does not rise without an order where it needs one, nor while a founder has
+    /// never run the new build without `max_set_version` [V7-53].
     fn check_hold(&self) -> Check {
         let is_held = self.plan.service.holds_version
-            && (0..self.plan.initial).any(|node| !self.release.unheld.contains(&node));
-        if !is_held {
+            && self.plan.full_founders().any(|node| !self.release.unheld.contains(&node));
+        // A set that begins with the new build needs no order.
+        let had_begun = self.incident_state.proposed > Decree(1) && self.keeps_founders();
+        let lacks_order = self.plan.service.awaits_order && had_begun && !self.release.has_ordered_rise;
+        if !is_held && !lacks_order {
             return Ok(());
         }
         match self.checker.population.set_version() {
@@ -156,7 +167,10 @@ impl World<'_> {
     fn install_new_build(&mut self, node: usize, flaw: Flaw) {
         // The operator may forget the setting at any member but the first.
         let holds_version = self.plan.service.holds_version;
-        let is_forgotten = holds_version && node > 0 && self.keeps_founders() && self.rng.chance(300);
+        let is_forgotten = holds_version
+            && self.plan.full_founders().next() < Some(node)
+            && self.keeps_founders()
+            && self.rng.chance(300);
         if is_forgotten {
             self.release.unheld.insert(node);
         }
@@ -192,8 +206,14 @@ impl World<'_> {
     pub(crate) fn needs_corrected_build(&self) -> bool {
         let is_flawed =
             matches!(self.plan.service.incident, Some(Incident::BadRelease(flaw)) if flaw != Flaw::Nothing);
-        let mut members = self.checker.history.members().into_iter().filter_map(node_of).peekable();
-        is_flawed && members.peek().is_some() && members.all(|node| self.refuses_newer_checkpoint(node))
+        let members = self.full_members();
+        is_flawed && !members.is_empty() && members.iter().all(|node| self.refuses_newer_checkpoint(*node))
+    }
+
+    /// The members that run the service.
+    fn full_members(&self) -> Vec<usize> {
+        let members = self.checker.history.members().into_iter().filter_map(node_of);
+        members.filter(|node| !self.is_witness(*node)).collect()
     }
 
     /// Finishes the upgrade after all, if the set waits because no member could go back. The manual says so.
@@ -206,7 +226,7 @@ impl World<'_> {
         if !is_sound_release && !self.needs_corrected_build() {
             return;
         }
-        let members: Vec<usize> = self.checker.history.members().into_iter().filter_map(node_of).collect();
+        let members = self.full_members();
         let must_have_way_back = |node: &usize| {
             let machine = &self.nodes[*node];
             *node < self.plan.initial && !machine.has_lost_way_back && !machine.was_ever_damaged
@@ -218,7 +238,9 @@ impl World<'_> {
         self.excuse(Excuse::RefusedCheckpoint, "liveness");
         self.release.is_finished_late = true;
         for node in 0..self.nodes.len() {
-            self.install_new_build(node, Flaw::Nothing);
+            if !self.is_witness(node) {
+                self.install_new_build(node, Flaw::Nothing);
+            }
         }
     }
 
@@ -237,7 +259,7 @@ impl World<'_> {
         let is_candidate = |node: &usize| {
             self.nodes[*node].build.flaw.is_none() && self.process_at(*node).is_some_and(has_right_state)
         };
-        let candidates: Vec<usize> = (0..self.plan.initial).filter(is_candidate).collect();
+        let candidates: Vec<usize> = self.plan.full_founders().filter(is_candidate).collect();
         let is_done = !is_advised && self.are_all_working();
         let is_choice_outdated =
             self.release.chosen_member.is_some_and(|chosen| !candidates.contains(&chosen));
@@ -284,8 +306,8 @@ impl World<'_> {
         }
     }
 
-    /// Notes a case of "What nobody can detect": the only voter starts with a bad build, and no digest in its
-    /// log follows the mistake.
+    /// Notes a case of "What nobody can detect": a voter that needs no other full one for a majority starts
+    /// with a bad build, and no digest in its log follows the mistake.
     pub(crate) fn note_start_of_release(&mut self, node: usize) {
         let Some((flaw, released_after)) = self.nodes[node].build.flaw else { return };
         let Some(process) = self.process_at(node) else { return };
@@ -303,7 +325,9 @@ impl World<'_> {
         let is_revealed = agreed_digests.any(|(decree, entry)| *decree > wrong_until && *entry <= log_end);
 
         let newest_configuration = self.checker.history.configurations().next_back();
-        let is_only_voter = newest_configuration.is_some_and(|(.., members)| voters_of(members) == [node]);
+        let is_only_voter = newest_configuration.is_some_and(|(.., members)| {
+            members.has_majority(|id| id == member(node) || members.is_witness(id))
+        });
         self.incident_state.is_unwitnessed |= may_be_spoiled && !is_revealed && is_only_voter;
     }
 
@@ -423,7 +447,8 @@ impl World<'_> {
         if self.plan.service.incident != Some(Incident::BadRelease(Flaw::AppliesAtSeveral)) {
             return false;
         }
-        let is_older_founder = node < self.plan.initial && self.nodes[node].build.flaw.is_none();
+        let is_older_founder =
+            node < self.plan.initial && !self.is_witness(node) && self.nodes[node].build.flaw.is_none();
         let has_right_state =
             |process: &Process| !process.has_spoiled_state() && process.state.progress.has_usable_state();
         is_older_founder && self.process_at(node).is_some_and(has_right_state)

@@ -6,10 +6,8 @@ use std::time::Duration;
 use crate::checks::checker::Violation;
 use crate::world::clients::Way;
 use crate::world::network::ProcessId;
-use crate::world::service::{costly_payload, payload_of};
+use crate::world::service::{Encoded, costly_payload, payload_of};
 use crate::world::{Check, World};
-use bytes::Bytes;
-use rsl_core_node::Cookie;
 use rsl_core_protocol::types::Instant;
 
 /// A call of `Replicated` waits this much longer than its timeout.
@@ -42,7 +40,7 @@ pub(crate) struct Calls<Caller> {
     open: Vec<BTreeMap<u64, Open<Caller>>>,
     /// The writes that have ended, until the owner takes them.
     pub(crate) ended: Vec<Ended<Caller>>,
-    /// The token of the last answer to a write with a timeout, at each member.
+    /// The token of the last answer at each member.
     last_answered: Vec<u64>,
     seen_answers: usize,
     seen_aborts: u64,
@@ -72,12 +70,27 @@ impl<Caller: Copy> Calls<Caller> {
         (command, timeout): (Command, Duration),
     ) -> Check {
         let request = request(world, pid, command)?;
-        if world.forward(pid, request, timeout) {
+        if world.submit_write(pid, request, Some(timeout)) {
             let open = Open { caller, began_at: world.now, timeout: Some(timeout) };
             self.open[pid.node].insert(world.requests, open);
         } else {
             self.ended.push(Ended { caller, began_at: world.now, answered_in: None });
         }
+        Ok(())
+    }
+
+    /// Calls `replicate` at the primary of a ported service.
+    #[cfg(test)]
+    pub(crate) fn replicate(&mut self, world: &mut World<'_>, caller: Caller, command: Command) -> Check {
+        let began_at = world.now;
+        if let Some(&primary) = world.serving_primaries().first() {
+            let request = request(world, primary, command)?.request;
+            if world.submit(primary, request, rsl_core_node::Grouping::Batched) {
+                self.open[primary.node].insert(world.requests, Open { caller, began_at, timeout: None });
+                return Ok(());
+            }
+        }
+        self.ended.push(Ended { caller, began_at, answered_in: None });
         Ok(())
     }
 
@@ -97,9 +110,9 @@ impl<Caller: Copy> Calls<Caller> {
         let first_token = world.requests + 1;
         let mut requests = Vec::new();
         for command in commands {
-            requests.push((request(world, leader, *command)?, Cookie(world.requests)));
+            requests.push((request(world, leader, *command)?, world.requests));
         }
-        if world.submit_all(leader, requests) {
+        if world.submit_writes(leader, requests) {
             let open = |token| (token, Open { caller, began_at, timeout: None });
             self.open[leader.node].extend((first_token..=world.requests).map(open));
         } else {
@@ -113,7 +126,7 @@ impl<Caller: Copy> Calls<Caller> {
         while let Some(request) = world.checker.acknowledged_requests().get(self.seen_answers) {
             self.seen_answers += 1;
             if let Some(token) = token_of(request) {
-                self.answer(token, world.now)?;
+                self.answer(token, world.now, !world.plan.node.ignores_overload)?;
             }
         }
         let aborts = world.checker.aborted;
@@ -137,12 +150,14 @@ impl<Caller: Copy> Calls<Caller> {
         Ok(())
     }
 
-    fn answer(&mut self, token: u64, now: Instant) -> Check {
+    fn answer(&mut self, token: u64, now: Instant, uses_credit: bool) -> Check {
         let mut members = self.open.iter_mut().enumerate();
         let Some((node, open)) = members.find_map(|(node, open)| Some((node, open.remove(&token)?))) else {
             return Ok(());
         };
-        if open.timeout.is_some() && token < std::mem::replace(&mut self.last_answered[node], token) {
+        // Without credit, which no real replica runs, the two kinds of writes take separate queues.
+        let is_ordered = uses_credit || open.timeout.is_some();
+        if is_ordered && token < std::mem::replace(&mut self.last_answered[node], token) {
             return Err(Violation::new("V7-68", format!("node {node} answers token {token} out of order")));
         }
         let took = now.since(open.began_at);
@@ -157,12 +172,11 @@ impl<Caller: Copy> Calls<Caller> {
 }
 
 /// The next request. Its token is `world.requests`.
-fn request(world: &mut World<'_>, pid: ProcessId, command: Command) -> Result<Bytes, Violation> {
+fn request(world: &mut World<'_>, pid: ProcessId, command: Command) -> Result<Encoded, Violation> {
     world.requests += 1;
     let mut payload = costly_payload(world.requests, command.cost);
     payload.resize(payload.len().max(command.len), b'x');
-    let request = world.envelope(pid, payload, Way::Plain)?;
-    request.ok_or_else(|| Violation::new("V7-51", "a set without faults knows too few clocks"))
+    world.encode(pid, payload, Some(Way::Command))
 }
 
 fn token_of(request: &[u8]) -> Option<u64> {

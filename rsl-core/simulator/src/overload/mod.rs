@@ -29,7 +29,7 @@ const LAST_ANSWER: Duration = Duration::from_secs(40);
 
 /// A set of a `Replicated` with the shipped defaults, quick disks, no faults, and no clients that write.
 pub(crate) fn quiet_set(seed: u64, members: usize) -> Plan {
-    let plans = (0..).map(|step: u64| Plan::new(seed.wrapping_add(step << 48), Profile::Belonging));
+    let plans = (0..).map(|step: u64| Plan::at_one_site(seed.wrapping_add(step << 48), Profile::Belonging));
     let mut plans = plans.filter(|plan| plan.service.is_replicated);
     let drawn = plans.next().expect("half of all plans have a `Replicated`");
     let mut plan = Plan {
@@ -61,6 +61,31 @@ pub(crate) fn quiet_set(seed: u64, members: usize) -> Plan {
     plan.node.execution_limit = 1 << 30;
     plan.node.skips_batching = false;
     plan.node.applies_on_loop = false;
+    plan
+}
+
+/// The set of a seed.
+pub(crate) fn plan_of(seed: u64) -> Plan {
+    plan_for(seed, &Workload::new(seed))
+}
+
+fn plan_for(seed: u64, workload: &Workload) -> Plan {
+    let mut plan = quiet_set(seed, workload.members);
+    plan.service.stores_state = workload.stores_state;
+    plan.durations.digest = workload.digest;
+    plan.weather.delay += workload.distance;
+    if workload.has_sites { with_sites(plan) } else { plan }
+}
+
+/// Adds the features of several sites. A witness gets a further machine, because it takes no calls.
+fn with_sites(mut plan: Plan) -> Plan {
+    let members = plan.initial;
+    plan = plan.with_sites();
+    if !plan.sites.witnesses.is_empty() {
+        plan.sites.witnesses = [members].into();
+        plan.initial += 1;
+        plan.begins_as_legacy.push(false);
+    }
     plan
 }
 
@@ -119,17 +144,14 @@ fn time_of(offset: Duration) -> Instant {
 }
 
 impl<'a> Run<'a> {
-    fn new(seed: u64, workload: &'a Workload, limits_overload: bool, trace: Trace<'a>) -> Run<'a> {
-        let mut plan = quiet_set(seed, workload.members);
-        plan.node.ignores_overload = !limits_overload;
-        plan.service.stores_state = workload.stores_state;
-        plan.durations.digest = workload.digest;
-        plan.weather.delay += workload.distance;
+    fn new(seed: u64, workload: &'a Workload, uses_credit: bool, trace: Trace<'a>) -> Run<'a> {
+        let mut plan = plan_for(seed, workload);
+        plan.node.ignores_overload = !uses_credit;
         let begin = |source: &Source| Progress { begun: 0, open: 0, next_at: Some(time_of(source.from)) };
         Run {
             world: World::new(&plan, trace),
             workload,
-            calls: Calls::new(workload.members),
+            calls: Calls::new(plan.size()),
             progress: workload.sources.iter().map(begin).collect(),
             delays_begun: 0,
             first_leader: 0,
@@ -267,7 +289,10 @@ impl<'a> Run<'a> {
 /// Simulates a seed. The outcome is that of the last run, and `print` takes the log of the run with the
 /// limit.
 pub(crate) fn simulate(seed: u64, print: Option<Printer<'_>>) -> Outcome {
-    let workload = &Workload::new(seed);
+    simulate_workload(seed, &Workload::new(seed), print)
+}
+
+fn simulate_workload(seed: u64, workload: &Workload, print: Option<Printer<'_>>) -> Outcome {
     let mut free = Run::new(seed, workload, false, Trace::new(None));
     let violation = violation_of(|| free.run(|answers| !promise::fits(workload, answers)));
     let without = free.answers;
@@ -297,14 +322,27 @@ pub(crate) fn simulate(seed: u64, print: Option<Printer<'_>>) -> Outcome {
 mod tests {
     use super::*;
 
-    /// The limit of release 1.4.0 went by the whole delay, and harmed each of these workloads. A mutant shows
-    /// that they keep their meaning.
+    /// The workload of a seed that reaches its case in a set at one site.
+    fn pinned(seed: u64) -> Workload {
+        Workload { has_sites: false, ..Workload::new(seed) }
+    }
+
+    /// A limit that goes by the delay of the writes harms each of these workloads.
     #[test]
     fn the_limit_does_no_harm_beside_an_import() {
         for seed in [56, 88, 116] {
-            let outcome = simulate(seed, None);
+            let outcome = simulate_workload(seed, &pinned(seed), None);
             assert_eq!((outcome.violation, outcome.counts.promised), (None, 1), "seed {seed}");
             assert!(!outcome.excuses.contains(Excuse::NewLeader), "seed {seed}");
+        }
+    }
+
+    /// Each of the library's own requests costs such a store a commit.
+    #[test]
+    fn credit_does_no_harm_beside_the_digests_of_a_slow_store() {
+        for seed in [148_100_088, 148_100_197] {
+            let outcome = simulate_workload(seed, &pinned(seed), None);
+            assert_eq!((outcome.violation, outcome.counts.promised), (None, 1), "seed {seed}");
         }
     }
 
@@ -313,21 +351,23 @@ mod tests {
     #[test]
     fn above_the_capacity_only_refusals_keep_the_queue_from_growing() {
         let seed = 32_015_939;
-        let outcome = simulate(seed, None);
+        let outcome = simulate_workload(seed, &pinned(seed), None);
         assert_eq!((outcome.violation, outcome.counts.fitting, outcome.counts.promised), (None, 1, 0));
 
-        let mut workload = Workload::new(seed);
+        let mut workload = pinned(seed);
         workload.lasts = Duration::from_mins(6);
         for source in &mut workload.sources {
             source.until = workload.lasts;
         }
-        let [without, with] = [false, true].map(|limits_overload| {
-            let mut run = Run::new(seed, &workload, limits_overload, Trace::new(None));
+        let [without, with] = [false, true].map(|uses_credit| {
+            let mut run = Run::new(seed, &workload, uses_credit, Trace::new(None));
             assert_eq!(run.run(|_| false), Ok(()));
             run.answers.slowest
         });
         let timeout = Duration::from_secs(30);
-        assert!(with <= timeout && without > timeout * 2, "{without:?} without the limit, {with:?} with it");
+        // A write can wait until the timeout of those before it, and is then still to be sent and applied.
+        let longest = timeout + Duration::from_secs(1);
+        assert!(with <= longest && without > timeout * 2, "{without:?} without the limit, {with:?} with it");
     }
 
     #[test]

@@ -30,7 +30,7 @@ const MAX_ON_LINK: f64 = 0.5;
 
 /// Whether the `answers` of the run without the limit show that the set is not overloaded.
 pub(super) fn fits(workload: &Workload, answers: Answers) -> bool {
-    let (shortest, _) = workload.timeouts().unwrap_or_default();
+    let (shortest, _) = workload.timeouts();
     answers.failed == 0 && answers.slowest <= shortest / 2
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Promise(Duration);
 impl Promise {
     /// The promise for a workload that fits, and has had these answers `without` the limit.
     pub(super) fn new(workload: &Workload, without: Answers) -> Option<Promise> {
-        let (_, longest) = workload.timeouts().unwrap_or_default();
+        let (_, longest) = workload.timeouts();
         let threshold = (longest * 2 / 3).min(MAX_THRESHOLD);
         // The load rises only when a source begins.
         let mut rises = workload.sources.iter().map(|source| source.from);

@@ -71,6 +71,8 @@ pub(super) enum Delay {
 pub(super) struct Workload {
     pub(super) members: usize,
     pub(super) stores_state: bool,
+    /// The seed may draw a witness, ranks and compression.
+    pub(super) has_sites: bool,
     pub(super) lasts: Duration,
     pub(super) sources: Vec<Source>,
     /// In the order of their times.
@@ -93,6 +95,7 @@ impl Workload {
         let mut workload = Workload {
             members,
             stores_state: rng.chance(250),
+            has_sites: true,
             lasts: rng.between(SECOND * 20, SECOND * 60),
             sources: Vec::new(),
             delays: Vec::new(),
@@ -116,13 +119,14 @@ impl Workload {
         workload
     }
 
-    /// The shortest and the longest timeout. `None` if no write has one.
-    pub(super) fn timeouts(&self) -> Option<(Duration, Duration)> {
+    /// The shortest and the longest timeout. If no write has one, the default stands for both.
+    pub(super) fn timeouts(&self) -> (Duration, Duration) {
         let timeouts = self.sources.iter().filter_map(|source| match source.call {
             Call::Timed { timeout, .. } => Some(timeout),
             Call::AtLeader => None,
         });
-        timeouts.clone().min().zip(timeouts.max())
+        let default = SECOND * TIMEOUTS[0];
+        timeouts.clone().min().zip(timeouts.max()).unwrap_or((default, default))
     }
 
     /// Callers that arrive at a fixed rate.
@@ -256,6 +260,7 @@ impl Workload {
         Workload {
             members: 3,
             stores_state: false,
+            has_sites: false,
             lasts: SECOND * 60,
             sources,
             delays: Vec::new(),

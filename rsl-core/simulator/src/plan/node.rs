@@ -25,7 +25,7 @@ pub(crate) struct NodePlan {
     /// 7 prevents the way back.
     pub(crate) swaps: bool,
     pub(crate) limits: Limits,
-    /// The members never limit their writes. No real replica runs like that.
+    /// No write waits for credit. No real replica runs like that.
     pub(crate) ignores_overload: bool,
 }
 

@@ -39,6 +39,10 @@ pub(crate) struct Service {
     pub(crate) has_versions: bool,
     /// The operator rolls a release out with the setting `max_set_version`.
     pub(crate) holds_version: bool,
+    /// The version rises only on the operator's order, as by default.
+    pub(crate) awaits_order: bool,
+    /// The memory that a member's container leaves for the keys.
+    pub(crate) key_share: Option<u64>,
     /// A member stops if its answers differ from those of the others.
     pub(crate) stops_for_answers: bool,
     pub(crate) digest_change: Option<DigestChange>,
@@ -279,13 +283,15 @@ impl Plan {
     }
 
     /// Adds the rollout of a new build with this flaw.
-    fn add_release(&mut self, flaw: Flaw) {
+    pub(super) fn add_release(&mut self, flaw: Flaw) {
         if flaw == Flaw::AppliesAtSeveral {
             self.keep_only_mild_faults();
         }
         let service = &mut self.service;
         service.incident = Some(Incident::BadRelease(flaw));
         service.holds_version = Rng::new(self.seed, 120).chance(400);
+        service.awaits_order = Rng::new(self.seed, 121).chance(400);
+        service.key_share = Rng::new(self.seed, 122).chance(300).then_some(600);
         if flaw != Flaw::Nothing {
             // Only a digest shows a spoiled state.
             service.has_digest |= !matches!(flaw, Flaw::SavesWhatNobodyLoads | Flaw::FailsToSave);

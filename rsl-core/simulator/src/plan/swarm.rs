@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::fault::{COMMON_KINDS, common};
-use super::{Defaults, Durations, Fault, NodePlan, Plan, Service, Stop, settings, versions, weather};
+use super::{Defaults, Durations, Fault, NodePlan, Plan, Service, Sites, Stop, settings, versions, weather};
 use crate::rng::Rng;
 use crate::world::disk::{Crash, Harm, Loss};
 use crate::world::tools::Tool;
@@ -194,6 +194,7 @@ impl Plan {
             non_voting: 0,
             service: Service::default(),
             node: NodePlan::default(),
+            sites: Sites::default(),
             checks_changes: false,
             preferred: None,
             copy_takes: Duration::ZERO,

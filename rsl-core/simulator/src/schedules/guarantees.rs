@@ -70,7 +70,7 @@ fn a_restored_store_keeps_an_entry_that_the_set_replaces() {
 /// that objection, and become ready only through `rsl choose-state` [V7-58].
 #[test]
 fn an_objection_outlives_the_last_member_with_the_older_build() {
-    let plan = Plan::new(27_030_935, Profile::Swarm);
+    let plan = Plan::at_one_site(27_030_935, Profile::Swarm);
     reach((plan.seed..).take(60).map(|seed| Plan { seed, ..plan.clone() }), |world| {
         world.phase == Phase::Done && world.checker.excuses.contains(Excuse::UnwitnessedBuild)
     });

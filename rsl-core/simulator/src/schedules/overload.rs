@@ -1,6 +1,7 @@
 //! An overloaded set keeps answering, and a set that is only slow refuses nothing [V7-68].
 
 mod callers;
+mod events;
 
 use std::time::Duration;
 
@@ -387,8 +388,6 @@ fn an_election_refuses_no_write() {
     }
 }
 
-/// A restarted member is behind, so it learns late what its writes cost. This covers only its first 20 s with
-/// callers. Writes that have piled up at it can still stall the set, as `docs/SERVICES.md` says.
 #[test]
 fn an_overloaded_set_stays_ready_when_a_member_restarts() {
     for (plan, percent) in plans().zip([120, 300]) {
@@ -403,28 +402,25 @@ fn an_overloaded_set_stays_ready_when_a_member_restarts() {
         callers.run(SECOND * 3, &overload(&members));
         callers.world.keep_down(members[2], Crash::Kill, SECOND * 8);
         callers.run(SECOND * 8, &overload(&members[..2]));
-        // The simulator lets some transfers hang, and writes would pile up meanwhile.
-        let has_returned = (0..600).any(|_| {
-            callers.run(MILLISECOND * 50, &overload(&members[..2]));
-            callers.can_forward(members[2])
-        });
-        assert!(has_returned, "{percent} %: the member does not catch up");
         let tally = callers.run(SECOND * 20, &overload(&members));
-        assert!(tally.none_ready < 3 && tally.answered > CAPACITY * 17, "{percent} %: {tally:?}");
+        // The set yields to the member, which gives its own answers only when it has caught up.
+        assert!(tally.none_ready < 3 && tally.answered > CAPACITY * 14, "{percent} %: {tally:?}");
+        let later = callers.run(SECOND * 40, &overload(&members));
+        assert!(later.none_ready == 0 && tally.answered + later.answered > CAPACITY * 51, "{later:?}");
+        assert!(!assert_answers(&mut callers, &overload(&members), CAPACITY, 85).was_unready);
     }
 }
 
-/// Each write is a batch of its own until the limit merges them. That fails if all members write, as
-/// `docs/SERVICES.md` says.
+/// Each write is a batch of its own until the wait for credit merges them.
 #[test]
-fn a_store_whose_commits_are_too_slow_answers_all_writes_of_one_member() {
-    for mut plan in plans() {
+fn a_store_whose_commits_are_too_slow_answers_all_writes() {
+    for (mut plan, writers) in plans().zip([1, 3]) {
         plan.service.stores_state = true;
         let mut callers = Callers::new(&plan, Duration::ZERO);
         for node in &mut callers.world.nodes {
             node.costs.per_batch = MILLISECOND * 20;
         }
-        let load = offers(&callers.members()[..1], 150, SECOND * 10);
+        let load = offers(&callers.members()[..writers], 150, SECOND * 10);
         callers.run(SECOND * 15, &load);
         assert_eq!(assert_answers(&mut callers, &load, 150, 85).failed, 0);
     }

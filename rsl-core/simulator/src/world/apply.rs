@@ -243,6 +243,9 @@ impl World<'_> {
             service.clock.begin_step(costs, process.step_takes);
         }
         let performed = process.machine.executor().perform(step, &*process.files, now);
+        if let Performed::Executed(requests, _) = performed {
+            process.state.note_execution(now, requests, process.step_takes);
+        }
         // A step that has not reached `apply` has left the clock behind.
         if let Some(service) = process.machine.service() {
             service.clock.end_step();

@@ -106,6 +106,7 @@ impl World<'_> {
     fn draw_start_faults(&mut self, node: usize) -> u32 {
         let has_faults = !self.is_healed();
         let is_legacy = self.is_legacy(node);
+        let is_witness = self.is_witness(node);
         let refuses_often = self.plan.frail.contains(&node) && self.may_lose(node);
         let machine = &mut self.nodes[node];
         machine.disk.set_now(self.now.since(Instant(0)));
@@ -117,7 +118,7 @@ impl World<'_> {
         }
 
         let draws_refusal = has_faults && self.rng.chance(if refuses_often { 150 } else { 20 });
-        let refuses_load = draws_refusal && (refuses_often || !is_legacy);
+        let refuses_load = draws_refusal && !is_witness && (refuses_often || !is_legacy);
         let refused_loads = if refuses_load { self.rng.pick(&[1, 1, u32::MAX]) } else { 0 };
         machine.has_refused_checkpoint = refuses_load;
         // The legacy library may discard files when the application refuses a checkpoint.

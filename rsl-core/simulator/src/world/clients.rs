@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::network::ProcessId;
-use super::service::{Admission, WriteAttempt, with_payload, without_version};
+use super::service::{Encoded, WriteAttempt, with_payload, without_version};
 use super::{Check, Event, Phase, SECOND_SET, World};
 use crate::checks::checker::Violation;
 use crate::faults::belonging::{SECOND_SET_REQUEST, State};
@@ -32,8 +32,8 @@ pub(crate) enum Load {
 /// The call by which a client submits a payload to a service on the core of `Replicated`.
 #[derive(Clone, Copy)]
 pub(crate) enum Way {
-    /// `write`.
-    Plain,
+    /// A command that is never repeated. The caller decides how to submit it.
+    Command,
     /// `write` or `write_once`, at random.
     MaybeOnce,
     /// A write at any member, with this timeout.
@@ -51,9 +51,10 @@ pub(crate) struct ReadFloor {
 }
 
 impl World<'_> {
-    /// The primaries that accept requests. A twin and a second set are left out.
+    /// The primaries that accept requests. A twin, a second set and a witness are left out.
     pub(crate) fn serving_primaries(&self) -> Vec<ProcessId> {
-        let serving = (0..self.plan.size()).filter(|node| self.nodes[*node].admits_requests());
+        let serving = (0..self.plan.size())
+            .filter(|node| self.nodes[*node].admits_requests() && !self.is_witness(*node));
         serving.filter_map(|node| self.pid_of(node)).collect()
     }
 
@@ -93,7 +94,7 @@ impl World<'_> {
         // Writes that are not forwarded go to a primary, and now and then to any node.
         let primaries = self.serving_primaries();
         let target = if !self.is_healed() && self.rng.chance(20) {
-            self.pid_of(node)
+            self.pid_of(node).filter(|_| !self.is_witness(node))
         } else if primaries.is_empty() {
             None
         } else {
@@ -131,36 +132,45 @@ impl World<'_> {
         let delay = self.plan.settings.election_delay;
         let timeout = if self.is_healed() { delay * 10 } else { self.rng.any_scale(delay * 100) };
         for _ in 0..count {
-            let Some(request) = self.request(pid, Way::Anywhere(timeout))? else { break };
-            self.forward(pid, request, timeout);
+            let write = self.next_write(pid, Way::Anywhere(timeout))?;
+            self.submit_write(pid, write, Some(timeout));
         }
         Ok(())
     }
 
     /// Submits `count` requests that only a primary accepts. A third of the bursts use `write_many`.
     fn write_directly(&mut self, pid: ProcessId, count: u64) -> Check {
-        if count.is_multiple_of(3) && !self.plan.node.skips_batching {
-            return self.submit_many(pid, count);
+        if count.is_multiple_of(3) && self.writes_need_credit() {
+            return self.write_many(pid, count);
         }
         for _ in 0..count {
             let grouping = if self.rng.chance(50) { Grouping::Exclusive } else { Grouping::Batched };
-            let Some(request) = self.request(pid, Way::MaybeOnce)? else { break };
-            self.submit(pid, request, grouping);
+            let write = self.next_write(pid, Way::MaybeOnce)?;
+            if grouping == Grouping::Batched && self.writes_need_credit() {
+                self.submit_write(pid, write, None);
+            } else if let Some(request) = write.if_ready() {
+                self.submit(pid, request, grouping);
+            }
         }
         Ok(())
+    }
+
+    /// Whether the clients call a `Replicated`, and not `replicate` or the engine.
+    const fn writes_need_credit(&self) -> bool {
+        self.plan.service.is_replicated && !self.plan.node.skips_batching
     }
 
     /// Writes at the machines outside the plan: a second process with a member's id (a *twin*), and a second
     /// set.
     fn write_at_strangers(&mut self) -> Check {
         for node in self.plan.size()..self.nodes.len() {
-            let Some(pid) = self.pid_of(node) else { continue };
+            let Some(pid) = self.pid_of(node).filter(|_| !self.is_witness(node)) else { continue };
             if self.process(pid).is_some_and(|process| process.state.request_queue.is_open()) {
                 let mut payload = self.payload();
                 if self.network.addresses.set_of(node) == SECOND_SET {
                     payload = [SECOND_SET_REQUEST.as_bytes(), &payload].concat();
                 }
-                if let Some(request) = self.envelope(pid, payload, Way::Plain)? {
+                if let Some(request) = self.envelope(pid, payload)? {
                     self.submit(pid, request, Grouping::Batched);
                 }
             }
@@ -170,23 +180,29 @@ impl World<'_> {
 
     /// Submits requests to a machine at once, each for a vote of its own.
     pub(crate) fn submit_burst(&mut self, node: usize, count: u64) -> Check {
-        let Some(pid) = self.pid_of(node) else { return Ok(()) };
+        let Some(pid) = self.pid_of(node).filter(|_| !self.is_witness(node)) else { return Ok(()) };
         for _ in 0..count {
-            let Some(request) = self.request(pid, Way::Plain)? else { break };
+            let Some(request) = self.request(pid)? else { break };
             self.submit(pid, request, Grouping::Exclusive);
         }
         Ok(())
     }
 
     pub(crate) fn can_forward(&self, node: usize) -> bool {
-        self.nodes[node].version.has_primary_cookie() && !self.is_legacy(node)
+        self.nodes[node].version.has_primary_cookie() && !self.is_legacy(node) && !self.is_witness(node)
     }
 
     /// The bytes of the next request, whose token is `self.requests`. `None` while the member knows too few
     /// clocks to set its time.
-    pub(crate) fn request(&mut self, pid: ProcessId, way: Way) -> Result<Option<Bytes>, Violation> {
+    pub(crate) fn request(&mut self, pid: ProcessId) -> Result<Option<Bytes>, Violation> {
         let payload = self.payload();
-        self.envelope(pid, payload, way)
+        self.envelope(pid, payload)
+    }
+
+    /// The next write, whose token is `self.requests`.
+    pub(crate) fn next_write(&mut self, pid: ProcessId, way: Way) -> Result<Encoded, Violation> {
+        let payload = self.payload();
+        self.encode(pid, payload, Some(way))
     }
 
     /// Draws the payload of a new request, and advances `self.requests` to its token.
@@ -206,27 +222,33 @@ impl World<'_> {
         payload
     }
 
+    /// Wraps the payload of a request that is not held. `None` while the member cannot set its time.
+    fn envelope(&mut self, pid: ProcessId, payload: Vec<u8>) -> Result<Option<Bytes>, Violation> {
+        self.encode(pid, payload, None).map(Encoded::if_ready)
+    }
+
     /// Wraps a payload as `Replicated` would. A service with callbacks gets it unchanged.
-    pub(crate) fn envelope(
+    pub(crate) fn encode(
         &mut self,
         pid: ProcessId,
         mut payload: Vec<u8>,
-        way: Way,
-    ) -> Result<Option<Bytes>, Violation> {
-        let Some(process) = &self.nodes[pid.node].process else { return Ok(Some(payload.into())) };
-        let Some(service) = process.machine.service() else { return Ok(Some(payload.into())) };
+        way: Option<Way>,
+    ) -> Result<Encoded, Violation> {
+        let Some(process) = &self.nodes[pid.node].process else { return Ok(Bytes::from(payload).into()) };
+        let Some(service) = process.machine.service() else { return Ok(Bytes::from(payload).into()) };
+        // After the healing, writes have to succeed.
+        let is_patient = matches!(way, Some(Way::MaybeOnce | Way::Anywhere(_))) && !self.is_healed();
         let population = &mut self.checker.population;
         let local = process.clock.shows(self.now);
-        let admission = population.admit(service, (pid.node, self.now, local), &mut payload)?;
-        let Admission::Admitted(time) = admission else { return Ok(None) };
-        let attempt =
-            WriteAttempt { service, time, now: self.now, member: Some((pid.node, local)), payload: &payload };
-        let request = match way {
-            Way::Plain => population.plain(attempt),
-            Way::MaybeOnce => population.write(attempt, process.state.is_primary_as_told())?,
-            Way::Anywhere(timeout) => population.forward(attempt, self.requests, timeout)?,
-        };
-        Ok(Some(request))
+        let admission = population.admit(service, (pid.node, self.now, local), &mut payload, is_patient)?;
+        let member = Some((pid.node, local));
+        let attempt = WriteAttempt { service, admission, now: self.now, member, payload: &payload };
+        match way {
+            None => Ok(population.plain(attempt)),
+            Some(Way::Command) => population.write(attempt, self.requests, false),
+            Some(Way::MaybeOnce) => population.write(attempt, self.requests, true),
+            Some(Way::Anywhere(timeout)) => population.forward(attempt, self.requests, timeout),
+        }
     }
 
     /// Submits the newest request to a replica. Returns whether the replica accepts it.
@@ -253,21 +275,22 @@ impl World<'_> {
     }
 
     /// Submits requests as `write_many` does: the replica accepts all of them or none.
-    fn submit_many(&mut self, pid: ProcessId, count: u64) -> Check {
-        let mut requests = Vec::new();
+    fn write_many(&mut self, pid: ProcessId, count: u64) -> Check {
+        let mut writes = Vec::new();
         for _ in 0..count {
-            let Some(request) = self.request(pid, Way::Plain)? else { break };
-            requests.push((request, Cookie(self.requests)));
+            writes.push((self.next_write(pid, Way::Command)?, self.requests));
         }
-        self.submit_all(pid, requests);
+        self.submit_writes(pid, writes);
         Ok(())
     }
 
-    /// Returns whether the replica accepts the requests.
-    pub(crate) fn submit_all(&mut self, pid: ProcessId, requests: Vec<(Bytes, Cookie)>) -> bool {
-        let tokens: Vec<u64> = requests.iter().map(|(_, Cookie(token))| *token).collect();
+    /// Submits writes with their tokens to a primary. Returns whether it accepts them.
+    pub(crate) fn submit_writes(&mut self, pid: ProcessId, writes: Vec<(Encoded, u64)>) -> bool {
+        let tokens: Vec<u64> = writes.iter().map(|(_, token)| *token).collect();
+        let early = writes.iter().find_map(|(write, _)| write.early.clone());
+        let requests = writes.into_iter().map(|(write, token)| (write.request, Cookie(token))).collect();
         let Some(process) = self.process(pid) else { return false };
-        if process.state.request_queue.submit_all(requests).is_err() {
+        if process.state.request_queue.write_all(requests, early).is_err() {
             return false;
         }
         if process.state.request_queue.is_due() {
@@ -286,17 +309,19 @@ impl World<'_> {
         }
     }
 
-    /// Submits the newest request to any member, which forwards it to the primary. Returns whether the member
+    /// Submits the newest write to a primary, or with a `timeout` to any member. Returns whether the member
     /// accepts it.
-    pub(crate) fn forward(&mut self, pid: ProcessId, payload: Bytes, timeout: Duration) -> bool {
-        let token = self.requests;
-        let until = self.now + timeout;
+    pub(crate) fn submit_write(&mut self, pid: ProcessId, write: Encoded, timeout: Option<Duration>) -> bool {
+        let (token, now) = (self.requests, self.now);
         let Some(process) = self.process(pid) else { return false };
-        let write = Write { payload, token: RequestToken(token), until: process.clock.shows(until) };
-        if process.state.forward(write).is_err() {
+        let until = timeout.map(|timeout| process.clock.shows(now + timeout));
+        let Encoded { request: payload, early } = write;
+        if process.state.write(Write { payload, token: RequestToken(token), until }, early).is_err() {
             return false;
         }
-        process.machine.forwarded.insert(token);
+        if timeout.is_some() {
+            process.machine.forwarded.insert(token);
+        }
         if process.state.request_queue.is_due() {
             self.wake_soon(pid);
         }
@@ -315,7 +340,7 @@ impl World<'_> {
         self.requests += 1;
         let payload = [start, argument, format!(" request {}", self.requests).as_bytes()].concat();
         // A violation about a wrong time is dropped here, because an ordinary request will reveal it too.
-        let request = self.envelope(pid, payload, Way::Plain).ok().flatten();
+        let request = self.envelope(pid, payload).ok().flatten();
         request.is_some_and(|request| self.submit(pid, request, Grouping::Batched))
     }
 
@@ -335,8 +360,8 @@ impl World<'_> {
     /// Forwards a failed write again, under a new token.
     pub(crate) fn retry(&mut self, pid: ProcessId, failed_token: u64, timeout: Duration) {
         let payload = without_version(self.payload());
-        let request = self.checker.population.retry(failed_token, self.requests, &payload);
-        self.forward(pid, request, timeout);
+        let write = self.checker.population.retry(failed_token, self.requests, &payload);
+        self.submit_write(pid, write, Some(timeout));
     }
 
     /// Wakes the alarm thread if the time of the alarm has changed.
@@ -374,7 +399,7 @@ impl World<'_> {
     /// must match the history. The client may also begin a consistent read [PROTO-180] [PROTO-183].
     fn read(&mut self) -> Check {
         let node = self.rng.index(self.nodes.len());
-        let Some(pid) = self.pid_of(node) else { return Ok(()) };
+        let Some(pid) = self.pid_of(node).filter(|_| !self.is_witness(node)) else { return Ok(()) };
         let Some(process) = &self.nodes[node].process else { return Ok(()) };
         let local = process.clock.shows(self.now);
         if process.allows_fast_read(Decree::ZERO) && process.state.failure().is_none() {

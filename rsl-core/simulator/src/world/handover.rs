@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::network::ProcessId;
 use super::process::Process;
 use super::{Event, World};
-use rsl_core_node::replicated::{LeaderTransfer, Shutdown, ShutdownStep, TransferStep};
+use rsl_core_node::replicated::{LeaderTransfer, OpenWrites, Shutdown, ShutdownStep, TransferStep};
 use rsl_core_protocol::engine::{Event as EngineEvent, Role, StopReason};
 use rsl_core_protocol::types::{Instant, MemberId};
 
@@ -68,11 +68,13 @@ impl World<'_> {
         let has_open_writes = self.checker.open_requests(pid.node).next().is_some();
         let Some(process) = self.process(pid) else { return };
         let leader = leader(process, own);
+        let writes = OpenWrites::of(&process.state.progress, has_open_writes);
         // Like `Replicated::leader`, a member names itself only once its application knows that it leads.
         let shown_leader = leader.filter(|leader| *leader != own || process.state.is_primary_as_told());
         match &mut procedure {
-            Procedure::Shutdown(shutdown) => match shutdown.step(elapsed, leader, has_open_writes) {
+            Procedure::Shutdown(shutdown) => match shutdown.step(elapsed, leader, writes) {
                 ShutdownStep::Wait => {}
+                ShutdownStep::GiveUpHeld => self.give_event(pid, EngineEvent::GiveUpHeld),
                 ShutdownStep::Relinquish => self.relinquish(pid),
                 ShutdownStep::Unload => return self.unload(pid),
             },

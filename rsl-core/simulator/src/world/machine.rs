@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use super::app::App;
 use super::service::{Build, Executed, Flaw, Service, Store, digest_of_saved};
-use crate::plan::Plan;
+use super::witness::{Witness, host_of};
+use crate::plan::{Incident, Plan};
 use rsl_core_node::replicated::DueDigest;
 use rsl_core_node::{
     CallbackLock, Checks, Cookie, ExecutionDriver, Executor, Host, NodeState, Notification, Proof, Refused,
@@ -42,6 +43,7 @@ enum Application {
     /// A service with the callbacks of the legacy library.
     Ported(RefCell<App>),
     Replicated(Box<Service>),
+    Witness(Box<Witness>),
 }
 
 pub(crate) struct Machine {
@@ -71,6 +73,10 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn new(plan: &Plan, store: &Store, build: &Build, now: Instant) -> Machine {
+        Machine::with_role(plan, store, build, now, false)
+    }
+
+    fn with_role(plan: &Plan, store: &Store, build: &Build, now: Instant, is_witness: bool) -> Machine {
         let request_queue = RequestQueue::new(plan.node.queue_limit, plan.settings.max_vote_len);
         let state =
             Arc::new(NodeState::new(request_queue, plan.node.execution_limit, CallbackLock::default()));
@@ -79,8 +85,13 @@ impl Machine {
         shared.configure(Checks {
             max_set_version: build.max_set_version,
             proves_checkpoints: service.has_proofs(),
+            awaits_order: service.awaits_order,
+            key_share: service.key_share,
+            is_witness,
         });
-        let application = if service.stores_state {
+        let application = if is_witness {
+            Application::Witness(Box::new(Witness::new(plan)))
+        } else if service.stores_state {
             Application::Replicated(Box::new(Service::on_disk(store, build).within(shared)))
         } else if service.is_replicated {
             Application::Replicated(Box::new(
@@ -106,13 +117,20 @@ impl Machine {
         }
     }
 
+    pub(crate) fn witness(plan: &Plan, now: Instant) -> Machine {
+        let machine = Machine::with_role(plan, &Store::default(), &Build::default(), now, true);
+        // It copies whatever the full members have published.
+        let may_save_spoiled = plan.service.incident == Some(Incident::BadRelease(Flaw::AppliesAtSeveral));
+        Machine { may_save_spoiled, ..machine }
+    }
+
     pub(crate) fn executor(&self) -> Executor<'_> {
         Executor { state: &self.state, host: self, driver: self }
     }
 
     pub(crate) fn service(&self) -> Option<&Service> {
         match &self.application {
-            Application::Ported(_) => None,
+            Application::Ported(_) | Application::Witness(_) => None,
             Application::Replicated(service) => Some(service),
         }
     }
@@ -136,10 +154,12 @@ impl Machine {
         self.calls.borrow_mut().push(call);
     }
 
-    fn digest(&self) -> [u64; 4] {
+    /// `None` at a witness whose shadow is unknown.
+    fn digest(&self) -> Option<[u64; 4]> {
         match &self.application {
-            Application::Ported(app) => app.borrow().digest(),
-            Application::Replicated(service) => service.digest(),
+            Application::Ported(app) => Some(app.borrow().digest()),
+            Application::Replicated(service) => Some(service.digest()),
+            Application::Witness(witness) => witness.shadow().map(Service::digest),
         }
     }
 
@@ -149,14 +169,17 @@ impl Machine {
         let is_usable =
             self.state.stored.skips_through() < Decree(u64::MAX) && self.state.failure().is_none();
         let stored = self.service().map_or(Decree::ZERO, Service::decree);
-        is_usable.then(|| (self.state.progress.executed().max(stored), self.digest()))
+        if !is_usable {
+            return None;
+        }
+        Some((self.state.progress.executed().max(stored), self.digest()?))
     }
 
     /// The digest of the state that a machine of this kind has saved.
     pub(crate) fn digest_of(&self, saved: &mut CheckpointReader) -> Option<[u64; 4]> {
         match &self.application {
             Application::Ported(_) => App::load(saved).map(|app| app.digest()),
-            Application::Replicated(_) => {
+            Application::Replicated(_) | Application::Witness(_) => {
                 // A set that needs a first checkpoint for its new members cannot wait for a digest. No older
                 // build loads it [V7-58] [V7-63]. A new member that copies it has no configuration yet.
                 let in_header = saved.header().configuration.as_ref().map_or(0, |saved| saved.number);
@@ -170,7 +193,7 @@ impl Machine {
     /// Executes a vote, and aborts the requests that a failure leaves unanswered. Returns whether to save a
     /// checkpoint after this decree.
     fn execute_replicated(&self, service: &Service, vote: &Vote, mut cookies: Vec<Cookie>) -> bool {
-        let are_own = cookies.iter().map(|Cookie(token)| self.forwarded.contains(token)).collect();
+        let are_own = cookies.iter().map(|Cookie(token)| *token != 0).collect();
         let mut executed =
             service.execute_with_own(vote, are_own, *self.state.set_identity.lock(), self.now.get());
         assert!(!self.is_digesting(), "a digest ends before the next decree begins");
@@ -203,17 +226,16 @@ impl Machine {
 
 impl Host for Machine {
     fn load(&self, checkpoint: Option<(&mut CheckpointReader, &Path)>) -> bool {
-        let saved = checkpoint.map(|(reader, _)| (reader.header().executed, reader));
-        let decree = saved.as_ref().map(|(decree, _)| *decree);
-        if saved.is_some() && self.refused_loads.get() > 0 {
+        let decree = checkpoint.as_ref().map(|(reader, _)| reader.header().executed);
+        if checkpoint.is_some() && self.refused_loads.get() > 0 {
             self.refused_loads.set(self.refused_loads.get() - 1);
             return false;
         }
         self.restored_from.set(self.state.progress.executed());
         let is_loaded = match &self.application {
             Application::Ported(app) => {
-                let loaded = match saved {
-                    Some((_, reader)) => App::load(reader),
+                let loaded = match checkpoint {
+                    Some((reader, _)) => App::load(reader),
                     None => Some(App::default()),
                 };
                 let Some(loaded) = loaded else { return false };
@@ -221,7 +243,7 @@ impl Host for Machine {
                 true
             }
             Application::Replicated(service) => {
-                let saved = saved.map(|(decree, reader)| (reader as &mut dyn Read, decree));
+                let saved = checkpoint.map(|(reader, _)| reader as &mut dyn Read).zip(decree);
                 let loaded = service.load(saved, *self.state.set_identity.lock(), self.now.get());
                 if let Err(error) = &loaded
                     && service.failed_load_is_fatal(error, decree.is_some())
@@ -230,9 +252,10 @@ impl Host for Machine {
                 }
                 loaded.is_ok()
             }
+            Application::Witness(witness) => witness.load(&self.state, checkpoint, self.now.get()),
         };
-        if is_loaded && let Some(decree) = decree {
-            self.note(Call::Loaded((decree, self.digest())));
+        if is_loaded && let Some(loaded) = decree.zip(self.digest()) {
+            self.note(Call::Loaded(loaded));
         }
         is_loaded
     }
@@ -249,6 +272,7 @@ impl Host for Machine {
                 wants_checkpoint
             }
             Application::Replicated(service) => self.execute_replicated(service, vote, cookies),
+            Application::Witness(witness) => witness.execute(&self.state, vote, self.now.get()),
         }
     }
 
@@ -258,6 +282,7 @@ impl Host for Machine {
 
     fn save(&self, into: &mut dyn Write) -> SaveAnswer {
         let saved = match &self.application {
+            Application::Witness(_) => return host_of(&self.state).save(into),
             _ if self.refuses_saves.get() => return SaveAnswer::Refused,
             Application::Ported(app) => app.borrow().save(into),
             Application::Replicated(service) => service.save(into),
@@ -267,6 +292,7 @@ impl Host for Machine {
 
     fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         match &self.application {
+            Application::Witness(_) => host_of(&self.state).snapshot(),
             _ if self.refuses_saves.get() => Ok(None),
             Application::Ported(app) => Ok(self.has_snapshots.then(|| {
                 let app = app.borrow().clone();

@@ -6,7 +6,7 @@
 //! | `booting`, `start`, `endings`, `handover` | the start of a process; its stops and crashes |
 //! | `perform`, `messages`, `writing`, `log` | the turns of a node, and their actions on network and disk |
 //! | `apply`, `state_copy` | the threads of a process that call the application |
-//! | `process`, `machine`, `app`, `service` | one running replica and its application |
+//! | `process`, `machine`, `app`, `service`, `witness` | one running replica and its application |
 //! | `disk`, `network`, `addresses`, `transfer` | the disk, the network, its addresses and the learn port |
 //! | `clients` | requests, reads and alarms |
 //! | `wishes`, `operator`, `vouching`, `founding` | changes of the members; `rsl vouch`; `rsl init` |
@@ -38,6 +38,7 @@ pub(crate) mod tools;
 mod transfer;
 mod vouching;
 mod wishes;
+mod witness;
 mod writing;
 
 pub(crate) use self::event::Event;

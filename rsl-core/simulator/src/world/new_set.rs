@@ -41,7 +41,11 @@ impl World<'_> {
     pub(crate) fn make_new_set(&mut self, surviving: &[usize], size: usize, tool: Tool) -> Check {
         let surviving = if tool == Tool::Convert { &surviving[..surviving.len().min(1)] } else { surviving };
         let mut station = Workstation::new(self.rng.bits());
-        let members = member_set(FIRST_NEW_NODE..FIRST_NEW_NODE + size);
+        let mut members = member_set(FIRST_NEW_NODE..FIRST_NEW_NODE + size);
+        if size > 2 && !self.plan.sites.witnesses.is_empty() {
+            let second = &mut std::sync::Arc::make_mut(&mut members).nodes[1];
+            *second = second.as_witness();
+        }
         let made = match tool {
             Tool::Restore => self.make_by_restore(&mut station, surviving, &members),
             Tool::Recover | Tool::Convert => {

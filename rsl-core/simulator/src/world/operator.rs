@@ -18,7 +18,7 @@ use super::process::Process;
 use super::{Check, Event, World};
 use crate::checks::checker::Violation;
 use crate::checks::soundness::nodes_of;
-use crate::plan::{member, member_set, node_at, node_of};
+use crate::plan::{member, node_at, node_of};
 use rsl_core_node::{Cookie, NodeEvent};
 use rsl_core_protocol::engine::{ConnectionId, Direction, Engine, Event as EngineEvent, Origin, Probe};
 use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, MemberSet, ProtocolVersion};
@@ -147,7 +147,7 @@ impl World<'_> {
         let is_wish = !self.is_legacy(primary.node) && self.rng.chance(600);
         if is_wish {
             self.wish_for(&executed.members, &members);
-        } else {
+        } else if members.verify_witnesses().is_ok() {
             self.begin_change(primary, &executed, members, status.version);
         }
     }
@@ -222,7 +222,7 @@ impl World<'_> {
 
     /// The member set of these nodes. Some of them may be non-voting, but never all.
     fn draw_roles(&mut self, nodes: &[usize]) -> MemberSet {
-        let mut members = MemberSet::clone(&member_set(nodes.iter().copied()));
+        let mut members = MemberSet::clone(&self.plan.list_of(nodes.iter().copied()));
         if self.plan.non_voting > 0 {
             let always_voting = self.rng.index(nodes.len());
             for (index, node) in members.nodes.iter_mut().enumerate() {

@@ -265,6 +265,7 @@ impl World<'_> {
                     self.account_for_vote(node, vote);
                     if is_own_proposal {
                         self.check_step(node, vote)?;
+                        self.check_proposal(node, vote)?;
                     }
                 }
                 self.checker.appended(node, AppendSeq(seq), record, is_own_proposal)?;
@@ -276,6 +277,7 @@ impl World<'_> {
     /// Performs the actions of a node in order. A planned crash may come between two of them.
     pub(crate) fn perform(&mut self, pid: ProcessId, actions: Vec<Action>) -> Check {
         self.account_for_configurations(pid.node, &actions);
+        self.check_files_of_witness(pid.node, &actions)?;
         for action in actions {
             let is_crash_point = !matches!(action, Action::Flush | Action::Observe(_));
             if is_crash_point && self.crashes_here(pid) {

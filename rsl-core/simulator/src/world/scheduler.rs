@@ -19,6 +19,7 @@ use crate::checks::examination::Examination;
 use crate::checks::identity::REDIAL_INTERVAL;
 use crate::checks::outage::Outage;
 use crate::checks::quiet::Quiet;
+use crate::checks::sites::Proposals;
 use crate::checks::soundness::Soundness;
 use crate::checks::witnesses::Witnesses;
 use crate::checks::written::Written;
@@ -29,7 +30,7 @@ use crate::faults::incidents::IncidentState;
 use crate::faults::misreport::Misreport;
 use crate::faults::releases::Release;
 use crate::faults::slips::Slips;
-use crate::plan::{self, Plan};
+use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::trace::Trace;
 use rsl_core_node::NodeEvent;
@@ -222,6 +223,7 @@ pub(crate) struct World<'a> {
     /// The clients write nothing before this time, unless the faults have ended.
     pub(crate) quiet_until: Instant,
     pub(crate) load: Load,
+    pub(crate) proposals: Proposals,
 }
 
 impl<'a> World<'a> {
@@ -262,6 +264,7 @@ impl<'a> World<'a> {
             account: Account::new(plan),
             quiet_until: Instant(0),
             load: Load::Full,
+            proposals: Proposals::new(),
         }
     }
 
@@ -270,7 +273,7 @@ impl<'a> World<'a> {
         let mut world = World::empty(plan, trace);
         for node in 0..plan.size() {
             let gets_list = node < plan.initial && !plan.bootstrap;
-            world.add_machine(plan::node(node), FIRST_SET, gets_list.then(|| plan.members()));
+            world.add_machine(plan.entry_of(node), FIRST_SET, gets_list.then(|| plan.members()));
             world.nodes[node].is_used = plan.slips.is_none_or(|slips| node < slips.first_spare);
         }
         if plan.slips.is_some() {

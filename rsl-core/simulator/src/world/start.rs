@@ -210,7 +210,6 @@ impl Start<'_> {
         engine.saves_in_turn = default_switch.unwrap_or(plan.service.saves_in_turn);
         engine.spaces_checkpoints = default_switch.unwrap_or(plan.service.spaces_checkpoints);
         engine.waits_for_all_founders = plan.node.waits_for_all_founders;
-        // All simulated addresses are beyond loopback.
         engine.is_new_service = plan.needs_marks;
         engine.limits = plan.node.limits;
         engine.read_lease = plan.service.lease;
@@ -222,7 +221,9 @@ impl Start<'_> {
             last_stop: self.last_stop.clone(),
             client_address: None,
             stop_if_answers_differ: plan.service.stops_for_answers,
-            limits_overload: !plan.node.ignores_overload,
+            uses_credit: !plan.node.ignores_overload,
+            lead_priority: plan.sites.priority_of(self.node),
+            compress: plan.sites.compressing.contains(&self.node),
             engine,
         }
     }
@@ -258,7 +259,11 @@ impl Start<'_> {
 
         let clock = Clock::new(rng, self.now);
         let journal_id = rng.bits();
-        let machine = Machine::new(plan, self.store, self.build, clock.shows(self.now));
+        let machine = if self.member.is_witness() {
+            Machine::witness(plan, clock.shows(self.now))
+        } else {
+            Machine::new(plan, self.store, self.build, clock.shows(self.now))
+        };
         checker.histories.begin(self.node, machine.view());
         machine.refuses_saves.set(self.refuses_saves);
         machine.refused_loads.set(self.refused_loads);

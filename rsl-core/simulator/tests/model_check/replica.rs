@@ -312,9 +312,12 @@ impl Replica {
                 self.post(Event::Command(Command::Replicate(vec![request])));
             }
             Told::Forward(value) => {
-                let write =
-                    Write { payload: payload(value), token: RequestToken(value), until: self.now + MOMENT };
-                self.state.forward(write).unwrap();
+                let write = Write {
+                    payload: payload(value),
+                    token: RequestToken(value),
+                    until: Some(self.now + MOMENT),
+                };
+                self.state.write(write, None).unwrap();
             }
             Told::Introduce(set, probe) => drop(self.node.introduce(&members(set), &[*probe])),
             Told::Change(set) => {

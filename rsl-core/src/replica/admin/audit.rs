@@ -79,6 +79,7 @@ fn line(sender: &Requester, request: &Request) -> String {
         Request::TakeState(id) => format!("take the state of member {id:?}"),
         Request::ChooseState => "make this member's state the right one".to_owned(),
         Request::ResetTime => "reset the time".to_owned(),
+        Request::FinishUpgrade => "finish the upgrade".to_owned(),
         other => format!("do {other:?}"),
     };
     Escaped(format_args!("{} asks to {what}", sender.name)).to_string()

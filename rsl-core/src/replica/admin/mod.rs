@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 
-use crate::engine::{Event, Role};
+use crate::engine::{DEFAULT_PRIORITY, Event, Role};
 use crate::net::admin::{Caller, Requester};
 use crate::node::{Order, Recipient, Wish, WishState, named_by};
 use crate::replica::api::{ChangeRefused, Check, Replica, ReplicaHost};
@@ -46,6 +46,7 @@ const ROLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a stopping replica waits until the commands in progress have been answered.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const CHANGES_UNSUPPORTED: &str = "protocol versions 1 and 2 cannot change members";
+const HAS_NO_STATE: &str = "it is a witness, and has no state: ask a member that runs the service";
 
 /// Answers a replica's administrative requests, until the replica stops or restarts within its process.
 pub(crate) struct Administration {
@@ -175,10 +176,14 @@ impl Administration {
         let answer = match request {
             Request::Wish { edit, is_repeated } => self.wish(edit, *is_repeated),
             Request::Change { edit, force: true } => self.change(edit, Check::Nothing),
-            Request::Change { edit: edit @ (Edit::Move(_) | Edit::Set(_)), .. } => {
-                self.change(edit, Check::Moved)
+            // The tool sends every other change that is not forced as a wish.
+            Request::Change { edit: edit @ Edit::Add(_), .. } => self.change(edit, Check::Newcomers),
+            Request::Transfer(member) if self.replica.configuration().1.is_witness(*member) => {
+                failed(format_args!("member {member} is a witness, which cannot be handed the lead"))
             }
-            Request::Change { edit, .. } => self.change(edit, Check::Newcomers),
+            Request::Checkpoint(_) | Request::UncheckedBackup(_) if shared.config.is_witness => {
+                failed(HAS_NO_STATE)
+            }
             // Either the primary or the successor can begin a handover.
             Request::Transfer(member) if self.replica.is_primary() || *member == shared.node.id => {
                 self.replica.hand_over_to(*member);
@@ -196,6 +201,7 @@ impl Administration {
             Request::Check | Request::ResetTime if !self.replica.is_primary() => Answer::NotPrimary,
             Request::Check => self.order(Order::Check),
             Request::ResetTime => self.order(Order::ResetTime),
+            Request::FinishUpgrade => self.order(Order::FinishUpgrade),
             Request::ChooseState => self.order(Order::ChooseState),
             Request::TakeState(source) => self.order(Order::TakeState(*source)),
             Request::UncheckedBackup(_) => {
@@ -209,9 +215,6 @@ impl Administration {
                 Ok(sent) => return sent,
                 Err(error) => failed(format_args!("the checkpoint cannot be read: {error}")),
             },
-            Request::Backup | Request::State(_) => {
-                failed("this request comes from a release that is too old: use 1.5.0 or a later one")
-            }
             _ => failed("this release does not know that request"),
         };
         audit::log_outcome(sender, request, &answer);
@@ -331,6 +334,13 @@ impl Administration {
     fn findings(&self) -> Answer {
         let Some(mut findings) = self.replica.ask(LoopMessage::Findings) else { return shutting_down() };
         findings.release = crate::RELEASE.to_owned();
+        let shared = self.replica.shared();
+        findings.secrets = shared.tls.secret_fingerprints();
+        findings.lead_priority = Some(shared.config.lead_priority).filter(|own| *own != DEFAULT_PRIORITY);
+        // A witness reports only for its clock. A tool would read that as a lost state of version 0 [V7-74].
+        if shared.config.is_witness {
+            findings.service = None;
+        }
         Answer::Findings(findings)
     }
 

@@ -1,5 +1,6 @@
 //! Calls that work on any member. Where possible, they involve only the local replica.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -7,18 +8,36 @@ use bytes::Bytes;
 use super::handle::Replica;
 use super::timer;
 use crate::engine::{RequestToken, Write};
+use crate::node::Early;
 use crate::replica::shared::{Cookie, Refused, Shared};
 
 impl Shared {
-    /// Queues a request to be forwarded to the primary, and wakes the event loop if necessary.
-    pub(crate) fn forward_until(
+    /// Queues a write. Without a deadline, only a primary accepts it.
+    #[inline]
+    pub(crate) fn submit_write(
         &self,
         payload: Bytes,
-        cookie: Cookie,
-        until: Instant,
+        Cookie(token): Cookie,
+        until: Option<Instant>,
+        early: Option<Arc<Early>>,
     ) -> Result<(), Refused> {
-        self.forward(Write { payload, token: RequestToken(cookie.0), until: self.clock.at(until) })
-            .inspect_err(|why| self.counters.write_refused(*why))?;
+        let until = until.map(|until| self.clock.at(until));
+        self.note_submission(self.write(Write { payload, token: RequestToken(token), until }, early))
+    }
+
+    /// Queues all of these writes at a primary, or none.
+    pub(crate) fn submit_writes(
+        &self,
+        requests: Vec<(Bytes, Cookie)>,
+        early: Option<Arc<Early>>,
+    ) -> Result<(), Refused> {
+        self.note_submission(self.request_queue.write_all(requests, early))
+    }
+
+    /// Counts a refusal, or wakes the event loop if necessary.
+    #[inline]
+    pub(super) fn note_submission(&self, outcome: Result<(), Refused>) -> Result<(), Refused> {
+        outcome.inspect_err(|why| self.counters.write_refused(*why))?;
         if self.request_queue.is_due() {
             self.mailbox.wake_for_requests();
         }
@@ -55,7 +74,7 @@ impl Replica {
         if !shared.accepts_reads() {
             return Err(Refused::ShuttingDown);
         }
-        shared.forward_until(request.into(), cookie, timer::deadline(timeout))
+        shared.submit_write(request.into(), cookie, Some(timer::deadline(timeout)), None)
     }
 
     /// Returns true if the local state is known to contain every write that was acknowledged before this

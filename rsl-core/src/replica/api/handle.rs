@@ -88,24 +88,7 @@ impl Replica {
         grouping: Grouping,
     ) -> Result<(), Refused> {
         let shared = self.shared();
-        shared
-            .request_queue
-            .submit(request.into(), cookie, grouping)
-            .inspect_err(|why| shared.counters.write_refused(*why))?;
-        if shared.request_queue.is_due() {
-            shared.mailbox.wake_for_requests();
-        }
-        Ok(())
-    }
-
-    /// Like [`replicate`](Self::replicate) for several requests. Either all of them are accepted, or none is.
-    pub(crate) fn replicate_all(&self, requests: Vec<(Bytes, Cookie)>) -> Result<(), Refused> {
-        let shared = self.shared();
-        shared.request_queue.submit_all(requests).inspect_err(|why| shared.counters.write_refused(*why))?;
-        if shared.request_queue.is_due() {
-            shared.mailbox.wake_for_requests();
-        }
-        Ok(())
+        shared.note_submission(shared.request_queue.submit(request.into(), cookie, grouping))
     }
 
     /// Submits a consistent read, which works on any replica and writes nothing to the log. The callback
@@ -214,7 +197,7 @@ impl Replica {
     ///
     /// # Errors
     /// `InvalidParameter`, `AlreadyBootstrapped`, or `BootstrapFailed`. The last of these means that this
-    /// node is not in the set, another set was adopted, or the timeout expired. Beyond loopback, the founders
+    /// node is not in the set, another set was adopted, or the timeout expired. The founders
     /// of a new service also need [`init_directory`](crate::replica::init_directory).
     pub fn bootstrap(&self, members: MemberSet, timeout: Duration) -> Result<(), Refused> {
         if !self.shared().is_running() {

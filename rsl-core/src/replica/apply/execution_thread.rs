@@ -74,7 +74,9 @@ impl ExecutionThread {
         match executor.perform(step, &*self.disk, started) {
             Performed::Done => {}
             Performed::Executed(requests, committed_at) => {
-                counters.executed(requests, committed_at, started, clock.now())
+                let now = clock.now();
+                counters.executed(requests, committed_at, started, now);
+                self.shared.note_execution(now, requests, now.since(started));
             }
             Performed::ReadBack(bytes) => counters.log_read(bytes, clock.now().since(started)),
             Performed::Snapshot(save) => {

@@ -34,6 +34,7 @@ pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files:
         now = shared.clock.now();
         if let Performed::Executed(requests, committed_at) = performed {
             shared.counters.executed(requests, committed_at, started, now);
+            shared.note_execution(now, requests, now.since(started));
         }
 
         let is_complete = panic.is_none();

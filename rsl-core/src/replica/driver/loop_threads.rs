@@ -254,6 +254,8 @@ impl LoopThreads {
     pub(crate) fn end(&self, reason: &StopReason) {
         let mut driver = self.driver.lock();
         let last_status = driver.end(reason);
+        // The last write of the log may take long, and nothing is answered from now on.
+        driver.net.close();
         let callback_tasks = driver.callback_tasks.clone();
         let unloader = driver.callers.unloader.take();
         drop(driver);

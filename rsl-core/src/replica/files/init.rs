@@ -6,8 +6,8 @@ use crate::storage::ToolDisk;
 pub use crate::storage::tools::InitError;
 use crate::storage::tools::{create_directories, init};
 
-/// Lets the member of `directory` begin a new set, as `rsl init` does. Beyond loopback, a new service needs
-/// that at each founder.
+/// Lets the member of `directory` begin a new set, as `rsl init` does. A new service needs that at a majority
+/// of its founders.
 ///
 /// `directory` is the member directory: by default the subdirectory of the data directory that is named like
 /// the member's id. If it is missing, it gets its parent's owner and group, and their rights. The member may

@@ -2,6 +2,7 @@
 //! paces checkpoints.
 
 mod backup;
+mod closing;
 mod copying;
 mod init;
 mod private;
@@ -16,6 +17,6 @@ pub use backup::{
 };
 pub use copying::Copying;
 pub use init::{InitError, init_directory};
-pub use private::{PrivateDisk, make_private};
+pub use private::{PrivateDisk, make_archive_private, make_private};
 pub use restore_point::find_restore_point;
 pub(crate) use timer::SystemTimer;

@@ -1,5 +1,4 @@
-//! Protects a member's files and copies of its state from the other users of the machine. On Windows, a new
-//! file has the permissions of its directory.
+//! Protects backups and other copies of a state from the other users of the machine.
 //!
 //! As in [`ToolDisk`], owners and permissions are changed through open file handles and not by path, because
 //! another user could replace the file at that path with a link.
@@ -11,7 +10,9 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use crate::settings::Setup;
+#[cfg(windows)]
+use rsl_windows_pipe::create_private;
+
 use crate::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsDisk, ToolDisk};
 
 /// A disk that creates files which only their owner can open. A file is private from the moment of its
@@ -40,7 +41,7 @@ impl Disk for PrivateDisk {
         match (self, mode) {
             (PrivateDisk::ForBackup(_), OpenMode::Write) => self.reopen().map(OsDisk::adopt),
             (PrivateDisk::ForBackup(kept), OpenMode::Create) => {
-                let file = for_writing().create_new(true).open(path)?;
+                let file = create_private(path)?;
                 drop(kept.set(file.try_clone()?));
                 Ok(OsDisk::adopt(file))
             }
@@ -77,69 +78,15 @@ impl Disk for PrivateDisk {
     }
 }
 
-fn for_writing() -> fs::OpenOptions {
-    #[cfg(unix)]
-    let mut options = OsDisk::without_links().mode(0o600).clone();
-    #[cfg(not(unix))]
-    let mut options = fs::OpenOptions::new();
-    options.read(true).write(true);
-    options
+#[cfg(unix)]
+fn create_private(path: &Path) -> io::Result<fs::File> {
+    OsDisk::without_links().mode(0o600).read(true).write(true).create_new(true).open(path)
 }
 
 #[cfg(unix)]
-fn open_directory(path: &Path) -> io::Result<fs::File> {
+pub(super) fn open_directory(path: &Path) -> io::Result<fs::File> {
     let directory = OsDisk::without_links().read(true).open(path)?;
     if directory.metadata()?.is_dir() { Ok(directory) } else { Err(io::ErrorKind::NotADirectory.into()) }
-}
-
-impl Setup {
-    /// A new service closes its member directory to the other users. Any service logs a warning if all users
-    /// can change its files.
-    pub(crate) fn protect(&self, member_directory: &Path) {
-        if self.config.is_new_service {
-            self.close_to_others(member_directory);
-        }
-        #[cfg(unix)]
-        if member_directory.metadata().is_ok_and(|found| found.mode() & 0o002 != 0) {
-            tracing::warn!(
-                directory = %member_directory.display(),
-                "every user of this machine can write to this directory, and so change the state of the set: run `chmod o-w` on it"
-            );
-        }
-    }
-
-    /// Takes the rights of others from a directory whose name the library has chosen. A link or an odd member
-    /// id may lead to a directory that a setting names, or above the data directory. Those belong to the
-    /// operator, and stay as they are [STOR-84].
-    #[cfg(unix)]
-    pub(crate) fn close_to_others(&self, directory: &Path) {
-        let Ok(real) = directory.canonicalize() else { return };
-        let config = &self.config;
-        let mut journals = [&config.journal, &config.memory_journal].into_iter().flatten();
-        let is_named = config.working_dir().canonicalize().is_ok_and(|working| working.starts_with(&real))
-            || journals.any(|journal| journal.canonicalize().is_ok_and(|journal| journal == real));
-        if is_named {
-            return;
-        }
-        let closed = open_directory(&real).and_then(|open| {
-            let mode = open.metadata()?.mode() & 0o7777;
-            if mode & 0o007 == 0 {
-                return Ok(());
-            }
-            open.set_permissions(fs::Permissions::from_mode(mode & !0o007))
-        });
-        if let Err(error) = closed {
-            tracing::warn!(
-                %error,
-                directory = %directory.display(),
-                "other users of this machine keep their rights to this directory: run `chmod o-rwx` on it"
-            );
-        }
-    }
-
-    /// Does nothing, because a directory of Windows inherits its rights.
-    #[cfg(not(unix))]
-    pub(crate) const fn close_to_others(&self, _: &Path) {}
 }
 
 /// Makes a member directory inaccessible to other users, so that the files which its replica writes later are
@@ -153,6 +100,17 @@ pub fn make_private(directory: &Path) {
     // If the permissions cannot be changed, only log a warning. The directory may be the root of a volume,
     // whose owner has decided who may access it.
     if let Err(error) = closed {
+        tracing::warn!(%error, directory = %directory.display(), "the directory keeps its permissions");
+    }
+}
+
+/// Like [`make_private`], for the directory of an archive. On Windows, a restored directory keeps its rights
+/// until its service starts, whose account is not known yet. An archive belongs to the account of this
+/// process.
+pub fn make_archive_private(directory: &Path) {
+    make_private(directory);
+    #[cfg(windows)]
+    if let Err(error) = rsl_windows_pipe::protect(directory) {
         tracing::warn!(%error, directory = %directory.display(), "the directory keeps its permissions");
     }
 }
@@ -189,30 +147,6 @@ mod tests {
 
     fn mode(path: &Path) -> u32 {
         path.metadata().unwrap().mode() & 0o777
-    }
-
-    /// [STOR-84]
-    #[test]
-    fn only_a_new_service_closes_an_existing_directory_and_none_that_a_setting_names() {
-        let place = tempfile::tempdir().unwrap();
-        let [working, own, link] = ["data", "data/1", "data/link"].map(|name| place.path().join(name));
-        fs::create_dir_all(&own).unwrap();
-        symlink(&working, &link).unwrap();
-        let directories = [place.path(), &working, &own];
-        directories.iter().for_each(|path| set_mode(path, 0o2775));
-        let modes = || directories.map(|path| path.metadata().unwrap().mode() & 0o7777);
-        let config = crate::settings::Config::builder(&working).build().unwrap();
-        let node = "127.0.0.1:4000".parse::<Address>().unwrap().node(MemberId::from_number(1));
-        let ported = Setup::new(config, crate::types::ProtocolVersion::V6, node);
-        let new = ported.clone().with_new_service_defaults();
-
-        ported.protect(&own);
-        new.clone().set("journal", &own).unwrap().protect(&own);
-        new.protect(&link);
-        new.protect(&working.join(".."));
-        assert_eq!(modes(), [0o2775; 3]);
-        new.protect(&own);
-        assert_eq!(modes(), [0o2775, 0o2775, 0o2770]);
     }
 
     #[test]

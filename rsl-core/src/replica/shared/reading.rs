@@ -45,6 +45,8 @@ struct Registered {
 pub(crate) struct Reading {
     pub(crate) node: Arc<Node>,
     pub(crate) life: Life,
+    /// The command in which the application has failed.
+    pub(crate) failed_in: Option<crate::format::Unfinished>,
     pub(crate) awaited_port: Option<std::net::SocketAddr>,
     pub(crate) role: Role,
     /// The last decree that is known to be chosen, and the last executed decree.
@@ -216,6 +218,7 @@ impl Reading {
             completing_for: shared.completions.as_ref().map_or(Duration::ZERO, |calls| calls.running_for()),
             node,
             life: shared.life(),
+            failed_in: shared.service.failed_in(),
             awaited_port: *shared.awaited_port.lock(),
             role: if shared.is_running() { shared.progress.role() } else { Role::Inactive },
             passed: shared.progress.passed(),

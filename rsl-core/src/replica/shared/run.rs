@@ -210,6 +210,9 @@ impl Shared {
         state.service.configure(crate::node::Checks {
             proves_checkpoints: config.prove_checkpoints,
             max_set_version: config.max_set_version,
+            awaits_order: config.finish_upgrades == crate::settings::FinishUpgrades::Manual,
+            key_share: config.key_share,
+            is_witness: setup.config.is_witness,
         });
         Shared {
             node: setup.node.clone(),

@@ -17,7 +17,7 @@ use crate::replica::apply::Reload;
 use crate::replica::catch_up::{ServerFailure, Servers};
 use crate::replica::commit::{Device, FileDevice, JournalDevice, Log};
 use crate::replica::driver::DriverSetup;
-use crate::replica::files::{FileSettings, SystemTimer, reserve_for};
+use crate::replica::files::{FileSettings, SystemTimer, init_directory, reserve_for};
 use crate::replica::peers::KeptResolutions;
 use crate::replica::shared::{Refused, Shared};
 use crate::runtime::{OpenJournal, random};
@@ -234,7 +234,6 @@ fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
     let config = &setup.config;
     let mut engine = config.parameters(&setup.node, setup.version);
     engine.is_new_service = config.is_new_service;
-    engine.is_beyond_loopback = setup.is_beyond_loopback();
     NodeSettings {
         engine,
         pipelining: config.pipelining,
@@ -244,7 +243,9 @@ fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
         last_stop: shared.last_stop.clone(),
         client_address: setup.client_address.clone(),
         stop_if_answers_differ: config.stop_if_answers_differ,
-        limits_overload: true,
+        uses_credit: true,
+        lead_priority: config.lead_priority,
+        compress: config.compress,
     }
 }
 
@@ -299,6 +300,10 @@ fn restore_state(launcher: &Launcher, shared: &Shared) -> Result<Started<OpenJou
     }
 
     let path = start.data_directory()?;
+    if setup.marks_directory && !shared.is_reload {
+        // A directory with a history needs no mark, and the start reports any other failure.
+        let _ = init_directory(&path);
+    }
     shared.checkpoint_dir.lock().clone_from(&path);
     let executor = shared.executor(&**machine);
     let started = start.run(open_journal, &mut Restoring::for_start(executor, &path), &mut random)?;

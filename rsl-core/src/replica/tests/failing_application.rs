@@ -21,7 +21,7 @@ fn a_failure_of_the_application_ends_its_replica() {
 
     let (replica, recorder) = &cluster.replicas[cluster.serve(b"between", 2, Some(first))];
     recorder.fail_soon();
-    replica.replicate_all(vec![("a".into(), Cookie(3)), ("b".into(), Cookie(4))]).unwrap();
+    replica.shared().submit_writes(vec![("a".into(), Cookie(3)), ("b".into(), Cookie(4))], None).unwrap();
     assert_eq!(replica.wait(), failed);
     let events = recorder.events();
     let last = events.iter().position(|event| matches!(event, Event::Executed(_, _, 3))).unwrap();

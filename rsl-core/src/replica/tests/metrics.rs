@@ -162,7 +162,8 @@ fn only_an_unwanted_end_is_a_fault() {
     let _ = replica.wait();
     let ended = health();
     let fault = ended.faults.iter().find(|line| line.starts_with(&who)).expect("it has ended");
-    assert!(fault.contains("must be started again") && fault.contains("asked to panic"), "{fault}");
+    assert!(fault.contains("must be started again") && fault.contains("has panicked"), "{fault}");
+    assert!(!fault.contains("asked to panic"), "a probe shows no text of the service");
     drop(recorder);
 }
 

@@ -1,6 +1,8 @@
 //! The calls that start a member.
 
-use std::sync::Arc;
+use std::error::Error;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -10,6 +12,7 @@ use crate::node::replicated::Objects;
 use crate::replica::{Replica, StopReason};
 use crate::replicated::budget::Budget;
 use crate::replicated::machine::Machine;
+use crate::replicated::named::make_store;
 use crate::replicated::reads::Reads;
 use crate::replicated::state::Typed;
 use crate::replicated::{Application, DiskApplication, OnDisk, Replicable, Settings, StartFailure};
@@ -76,13 +79,27 @@ impl<D: DiskApplication> Replicated<OnDisk<D>> {
     /// member then copies the state from another member. You may delete the store and keep the member
     /// directory. Never delete the member directory while keeping the store.
     ///
+    /// `open` opens or creates the store in the directory that it gets, which is [`Settings::store`]. That
+    /// directory exists, is closed to other users, and is locked until the member ends. **Keep the whole
+    /// state in it**, because two members that share a store would apply each command twice.
+    ///
     /// # Errors
-    /// Like [`start`](Replicated::start), and when the state is ahead of the log or belongs to another set.
-    pub async fn start_on_disk(settings: Settings, application: D) -> Result<Self, StartFailure> {
-        Replicated::launch(settings, move |stream_memory| {
+    /// Like [`start`](Replicated::start). Also when the store is in use or `open` fails, and when the state
+    /// is ahead of the log or belongs to another set.
+    pub async fn start_on_disk<E: Into<Box<dyn Error + Send + Sync>>>(
+        settings: Settings,
+        open: impl FnOnce(&Path) -> Result<D, E> + Send + 'static,
+    ) -> Result<Self, StartFailure> {
+        let for_store = settings.clone();
+        let lock = Arc::new(OnceLock::new());
+        let kept_lock = Arc::clone(&lock);
+        let create_machine = move |stream_memory| {
+            let (store, taken) = make_store(&for_store).map_err(|why| StartFailure::Store(why.into()))?;
+            kept_lock.get_or_init(|| taken);
+            let application = open(&store).map_err(|error| StartFailure::Store(error.into()))?;
             Ok(Machine::new(OnDisk(application), None, stream_memory))
-        })
-        .await
+        };
+        Replicated::launch_holding(settings, create_machine, lock).await
     }
 }
 
@@ -91,6 +108,15 @@ impl<A: Replicable> Replicated<A> {
     pub(in crate::replicated) async fn launch(
         settings: Settings,
         create_machine: impl FnOnce(usize) -> Result<Machine<A>, StartFailure> + Send + 'static,
+    ) -> Result<Replicated<A>, StartFailure> {
+        Replicated::launch_holding(settings, create_machine, ()).await
+    }
+
+    /// Like [`launch`](Self::launch), and drops `held` when the start has failed or the replica has ended.
+    async fn launch_holding(
+        settings: Settings,
+        create_machine: impl FnOnce(usize) -> Result<Machine<A>, StartFailure> + Send + 'static,
+        held: impl Send + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
         let runtime = Handle::try_current().ok();
         // Spawn helper tasks only on a runtime that is always running. A single-threaded runtime runs tasks
@@ -108,6 +134,7 @@ impl<A: Replicable> Replicated<A> {
             let machine = in_runtime(runtime.as_ref(), || create_machine(stream_memory))?;
             let machine = Arc::new(machine.completing_calls_on(helper_runtime.as_ref()));
             let replica = Replica::start_host(setup, |replica| machine.attach(replica))?;
+            replica.when_ended(move |_| drop(held));
 
             let run = replica.current_run();
             let reads = Reads::new(replica.clone(), run.config.read_timeout, helper_runtime);
@@ -115,7 +142,7 @@ impl<A: Replicable> Replicated<A> {
             let budget = Budget::new(run.config.queue_limit.as_bytes(), run.request_queue.longest_request())
                 .within_memory(run.config.memory_for_writes);
             let wall_clock = run.wall_clock.clone();
-            let inner = Inner { replica, machine, reads, budget, gate: Arc::default(), wall_clock, members };
+            let inner = Inner { replica, machine, reads, budget, wall_clock, members };
 
             inner.machine.freshness.start(
                 inner.replica.clone(),

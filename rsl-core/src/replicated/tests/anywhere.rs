@@ -45,15 +45,11 @@ async fn forwarded_writes_have_a_limit() {
     set.stop(0).await;
     let (member, long) = (set.member(1), format!("a={}", "x".repeat(600)));
     for _ in 0..2 {
-        let (first, second) =
-            tokio::join!(biased; member.write_anywhere(&long, SHORT), member.write_anywhere(&long, SHORT));
-        assert!(
-            matches!(
-                (&first, &second),
-                (Err(WriteError::NotTaken | WriteError::Unknown(_)), Err(WriteError::Busy))
-            ),
-            "{first:?} {second:?}"
-        );
+        let mut first = std::pin::pin!(member.write_anywhere(&long, SHORT));
+        super::late::begin(first.as_mut());
+        let second = member.write_anywhere(&long, TEST_TIMEOUT).await;
+        assert!(matches!(second, Err(WriteError::Busy)), "{second:?}");
+        first.await.unwrap_err();
     }
 }
 

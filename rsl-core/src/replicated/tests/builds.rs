@@ -161,7 +161,7 @@ async fn a_build_that_reads_the_past_differently_stops_at_its_first_start() {
         std::fs::copy(file.path(), place.0.join("1").join(file.file_name())).unwrap();
     }
     let start = async |build| {
-        let settings = Settings::new(&place.0, "1", &members).unwrap();
+        let settings = founder(&place.0, "1", &members).unwrap();
         Replicated::start(settings, move || Total(0, build)).await.unwrap()
     };
     for build in [Build::LoadsTooMuch, Build::CountsTwice, Build::OtherDigest] {
@@ -197,7 +197,7 @@ async fn the_digest_that_checks_a_checkpoint_is_in_the_log_before_it() {
 async fn a_state_that_only_one_build_has_gets_into_no_checkpoint() {
     let (place, members, mut set) = (Place::new(), members(3), Vec::new());
     for (id, build) in [("1", Build::First), ("2", Build::First), ("3", Build::CountsTwice)] {
-        let settings = Settings::new(&place.0, id, &members).unwrap();
+        let settings = founder(&place.0, id, &members).unwrap();
         set.push(Replicated::start(settings, move || Total(0, build)).await.unwrap());
     }
     set[0].write_anywhere(&0, TEST_TIMEOUT).await.unwrap();
@@ -214,7 +214,7 @@ async fn a_state_that_only_one_build_has_gets_into_no_checkpoint() {
     until(|| refusal(&set[2]).is_some()).await;
     // The bad member may have copied a sound checkpoint, so a sound build shows what its files hold.
     set.pop().unwrap().shutdown().await;
-    let settings = Settings::new(&place.0, "3", &members).unwrap();
+    let settings = founder(&place.0, "3", &members).unwrap();
     let mended = Replicated::start(settings, || Total(0, Build::First)).await.unwrap();
     until(|| mended.read_local(|total| total.0).is_ok_and(|total| total > 0)).await;
     assert_eq!(mended.read_local(|total| total.0), Ok(5));
@@ -323,7 +323,7 @@ async fn a_kept_directory_of_the_first_json_state_opens() {
         std::fs::copy(file.path(), place.0.join("1").join(file.file_name())).unwrap();
     }
     let member =
-        Replicated::start(Settings::new(&place.0, "1", &members(1)).unwrap(), Words::default).await.unwrap();
+        Replicated::start(founder(&place.0, "1", &members(1)).unwrap(), Words::default).await.unwrap();
     for (key, word) in [("saved", "a"), ("logged", "b")] {
         let add = Add { word: word.to_owned(), note: None };
         assert_eq!(

@@ -158,7 +158,8 @@ async fn a_queued_change_undoes_no_other() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     write(&set, "a=2").await;
-    assert_eq!(set[0].members().len(), 3);
+    // The write may have overtaken the change.
+    super::until(|| set[0].members().len() == 3).await;
     replica.unload();
 }
 

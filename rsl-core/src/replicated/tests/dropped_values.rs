@@ -112,7 +112,7 @@ impl Service {
     }
 
     async fn start<A: Payments>(&self) -> Result<Replicated<A>, StartFailure> {
-        let settings = Settings::new(&self.0.0, "1", &self.1).unwrap();
+        let settings = founder(&self.0.0, "1", &self.1).unwrap();
         Replicated::start(settings, A::default).await
     }
 
@@ -159,23 +159,6 @@ async fn a_wrong_digest_names_the_dropped_value_and_does_not_offer_the_declarati
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leftover_digest_since_version_fails_the_start_and_names_its_successor() {
-    let (place, members) = (Place::new(), members(1));
-    let variable = |name: &str| (name == "RSL_DIGEST_SINCE_VERSION").then(|| "2".into());
-    let settings = Settings::new(&place.0, "1", &members).unwrap();
-    let by_variable =
-        Replicated::start(settings.setup(move |setup| setup.variables(variable)), First::default);
-    let by_name = |name: &str| crate::settings::check(name, "2").unwrap_err().to_string();
-    for (name, why) in [
-        ("RSL_DIGEST_SINCE_VERSION", by_variable.await.expect_err("the start fails").to_string()),
-        ("DigestSinceVersion", by_name("DigestSinceVersion")),
-        ("--digest-since-version", by_name("--digest-since-version")),
-    ] {
-        assert!(why.contains(name) && why.contains("digest_changed_in_service_version"), "{why}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_log_does_not_drop_the_value_for_which_a_checkpoint_was_refused() {
     let service = Service::with_payments(true).await;
     let why = service.failure::<RenamesBoth>().await;
@@ -198,7 +181,7 @@ async fn a_build_that_the_digests_check_drops_an_unused_field_without_a_list() {
 async fn a_build_does_not_stop_at_a_value_that_it_writes_and_never_reads() {
     build!(Unversioned: Plain => Plain, version 0, digest changed in 0);
     let (place, members) = (Place::new(), members(2));
-    let settings = |id| Settings::new(&place.0, id, &members).unwrap();
+    let settings = |id| founder(&place.0, id, &members).unwrap();
     let old = Replicated::start(settings("1"), Unversioned::default).await.unwrap();
     let new = Replicated::start(settings("2"), DeclaresAndHints::default).await.unwrap();
     new.write_anywhere(&Hinted { amount: 5, hint: Some(1) }, TEST_TIMEOUT).await.unwrap();

@@ -45,7 +45,7 @@ impl Application for Gated {
 async fn a_read_waits_for_a_batch_without_its_thread() {
     let (place, empty) = (Place::new(), Gated::default());
     let gate = Arc::clone(&empty.gate);
-    let settings = Settings::new(&place.0, "1", &members(1)).unwrap();
+    let settings = founder(&place.0, "1", &members(1)).unwrap();
     let member = Replicated::start(settings, move || empty.clone()).await.unwrap();
     member.write_anywhere(&None, TEST_TIMEOUT).await.unwrap();
     // The read has its confirmation before the batch begins, and is polled only during that. A read whose
@@ -76,7 +76,7 @@ async fn a_read_waits_for_a_batch_without_its_thread() {
 #[tokio::test]
 async fn a_start_that_is_given_up_leaves_no_replica() {
     let (place, members, alive) = (Place::new(), members(1), Arc::new(()));
-    let (settings, held) = (Settings::new(&place.0, "1", &members).unwrap(), Arc::clone(&alive));
+    let (settings, held) = (founder(&place.0, "1", &members).unwrap(), Arc::clone(&alive));
     let (go, wait) = std::sync::mpsc::channel::<()>();
     let wait = Mutex::new(wait);
     let create = move || {
@@ -91,7 +91,7 @@ async fn a_start_that_is_given_up_leaves_no_replica() {
 #[tokio::test]
 async fn ready_pauses_between_reads_that_fail_at_once() {
     let place = Place::new();
-    let settings = Settings::new(&place.0, "1", &members(3)).unwrap().read_timeout(Duration::ZERO);
+    let settings = founder(&place.0, "1", &members(3)).unwrap().read_timeout(Duration::ZERO);
     let member = Replicated::start(settings, Texts::default).await.unwrap();
     let mut ready = Box::pin(member.ready());
     let mut polls = 0;
@@ -178,7 +178,7 @@ async fn a_sole_voter_leads_when_it_is_ready() {
     let (place, members) = (Place::new(), members(1));
     // The first start founds the set, and the others elect again.
     for _ in 0..3 {
-        let member = Replicated::start(Settings::new(&place.0, "1", &members).unwrap(), Texts::default).await;
+        let member = Replicated::start(founder(&place.0, "1", &members).unwrap(), Texts::default).await;
         let member = member.unwrap();
         member.ready().await.unwrap();
         assert_eq!(member.write_many(&["a=1".to_owned(), "b=2".to_owned()]).await.unwrap().len(), 2);

@@ -44,7 +44,7 @@ words!(Copied, words, Add, snapshot: copy);
 words!(Renamed, entries, Add);
 words!(Numbers, words, AddNumber);
 
-fn copy_of(name: &str) -> Place {
+pub(super) fn copy_of(name: &str) -> Place {
     let place = Place::new();
     let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories").join(name);
     std::fs::create_dir(place.0.join("1")).unwrap();
@@ -58,7 +58,7 @@ async fn open<A: Application + Default>(
     place: &Place,
     members: &[Member],
 ) -> Result<Replicated<A>, StartFailure> {
-    Replicated::start(Settings::new(&place.0, "1", members).unwrap(), A::default).await
+    Replicated::start(founder(&place.0, "1", members).unwrap(), A::default).await
 }
 
 /// Adds a word and takes a checkpoint, which needs a matching digest. Returns the saved state.

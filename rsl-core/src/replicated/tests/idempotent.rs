@@ -82,7 +82,7 @@ async fn the_first_key_of_a_set_needs_only_a_majority() {
     let place = Place::new();
     let all = members(3);
     let found = async |id| {
-        let settings = Settings::new(&place.0, id, &all).unwrap();
+        let settings = founder(&place.0, id, &all).unwrap();
         Replicated::start(settings.setup(|setup| setup.wait_for_all_founders(false)), Texts::default)
             .await
             .unwrap()
@@ -93,6 +93,52 @@ async fn the_first_key_of_a_set_needs_only_a_majority() {
 
     let never_heard = found("3").await;
     assert_eq!(send(&never_heard, "k", "first", "a=2").await.unwrap(), "0");
+}
+
+/// [V7-62] [DEC-16]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_little_memory_refuses_new_keys_and_drops_no_answer() {
+    let (place, members) = (Place::new(), members(1));
+    let roomy = start(&place.0, 1, &members).await;
+    let long = "x".repeat(10_000);
+    write(std::slice::from_ref(&roomy), &format!("a={long}")).await;
+    for key in 0..20 {
+        assert_eq!(send(&roomy, &key.to_string(), "", &format!("a={long}")).await.unwrap(), long);
+    }
+    roomy.shutdown().await;
+
+    let mut settings = founder(&place.0, "1", &members).unwrap();
+    settings.setup.config.key_share = Some(50_000);
+    let small = Replicated::start(settings, Texts::default).await.unwrap();
+    small.ready().await.unwrap();
+    assert!(matches!(send(&small, "new", "", "a=1").await, Err(WriteError::KeysFull)));
+    for key in 0..20 {
+        assert_eq!(send(&small, &key.to_string(), "", "a=2").await.unwrap(), long);
+    }
+    assert_eq!(write(&[small], "a=3").await, long);
+}
+
+/// [V7-62] [DEC-16]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_keys_stays_near_the_share() {
+    let (place, long) = (Place::new(), "x".repeat(10_000));
+    let mut settings = founder(&place.0, "1", &members(1)).unwrap();
+    (settings.setup.config.key_share, settings.setup.config.memory_for_writes) =
+        (Some(100_000), Some(200_000));
+    let member = Replicated::start(settings, Texts::default).await.unwrap();
+    for key in 0..200 {
+        write(std::slice::from_ref(&member), &format!("{key}={long}")).await;
+    }
+    let mut burst = tokio::task::JoinSet::new();
+    for key in 0..200 {
+        let member = member.clone();
+        burst.spawn(async move { send(&member, &key.to_string(), "", &format!("{key}=")).await });
+    }
+    let results = burst.join_all().await;
+    let stored = results.iter().flatten().count();
+    assert!((1..=17).contains(&stored), "{stored} answers of 10 kB");
+    let mut errors = results.iter().filter_map(|result| result.as_ref().err());
+    assert!(errors.all(|error| matches!(error, WriteError::Busy | WriteError::KeysFull)));
 }
 
 /// Starts a member on a copy of a kept directory.

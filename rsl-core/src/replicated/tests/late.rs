@@ -39,7 +39,7 @@ impl Application for SlowCount {
 async fn three<A: Application + Default>(directory: &Path, steps_down_in_place: bool) -> Vec<Replicated<A>> {
     let (members, mut set) = (members(3), Vec::new());
     for id in ["1", "2", "3"] {
-        let mut settings = Settings::new(directory, id, &members).unwrap();
+        let mut settings = founder(directory, id, &members).unwrap();
         if !steps_down_in_place {
             settings = settings.setup(|setup| setup.step_down_in_place(false));
         }

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::task::{Context, Poll, Waker};
 
 use super::*;
+use crate::engine::{Command, Event, Request, RequestToken};
 
 fn commands(values: impl IntoIterator<Item = impl std::fmt::Display>) -> Vec<String> {
     values.into_iter().map(|value| format!("a={value}")).collect()
@@ -46,28 +47,28 @@ async fn many_commands_are_refused_together() {
     assert!(matches!(second, Err(WriteError::Busy)), "{second:?}");
 }
 
-/// The member hears no other one, so a write with a key has to wait before it can be queued.
+/// The member hears no other one, so a write with a key has to wait for the clocks.
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_that_wait_outside_the_queue_count_against_its_limit() {
+async fn writes_that_wait_for_the_clocks_count_against_the_queue_limit() {
     let directory = crate::net::tls::fixture::Place::new();
-    let settings = Settings::new(&directory.0, "1", &members(3)).unwrap();
+    let settings = founder(&directory.0, "1", &members(3)).unwrap();
     let settings = settings.setup(|setup| setup.queue_limit(crate::replica::ByteSize::bytes(1000)));
-    let (member, command) = (Replicated::start(settings, Texts::default).await.unwrap(), "a=".repeat(200));
+    let (member, command) = (Replicated::start(settings, Texts::default).await.unwrap(), "a=".repeat(150));
     let offer = || Box::pin(member.write_idempotent("key", "", TEST_TIMEOUT, &command, TEST_TIMEOUT));
     let context = &mut Context::from_waker(Waker::noop());
-    // The second round finds the room of the dropped calls.
-    for _ in 0..2 {
-        let mut calls = [offer(), offer(), offer()];
-        let polled = calls.each_mut().map(|call| call.as_mut().poll(context));
-        assert!(
-            matches!(polled, [Poll::Pending, Poll::Pending, Poll::Ready(Err(WriteError::Busy))]),
-            "{polled:?}"
-        );
-        assert!(matches!(member.write_anywhere(&command, TEST_TIMEOUT).await, Err(WriteError::Busy)));
-        let early_check = crate::replicated::bindings::admit_write(&member, [400]);
-        assert!(matches!(early_check, Err(WriteError::Busy)), "{early_check:?}");
-    }
-    assert_eq!(member.inner.replica.shared().counters.totals().busy_writes, 6);
+    let mut calls = [offer(), offer(), offer()];
+    let polled = calls.each_mut().map(|call| call.as_mut().poll(context));
+    assert!(
+        matches!(polled, [Poll::Pending, Poll::Pending, Poll::Ready(Err(WriteError::Busy))]),
+        "{polled:?}"
+    );
+    assert!(matches!(member.write_anywhere(&command, TEST_TIMEOUT).await, Err(WriteError::Busy)));
+    let early_check = crate::replicated::bindings::admit_write(&member, [400]);
+    assert!(matches!(early_check, Err(WriteError::Busy)), "{early_check:?}");
+    // The commands of dropped calls still wait.
+    drop(calls);
+    assert!(matches!(offer().await, Err(WriteError::Busy)));
+    assert_eq!(member.inner.replica.shared().counters.totals().busy_writes, 4);
     member.shutdown().await;
 }
 
@@ -105,7 +106,15 @@ async fn a_stream_that_begins_inside_a_long_batch_decodes_little_ahead() {
     let set = TestSet::start(1, || Sink).await;
     let member = set.member(set.leader().await);
     let ((), mut stream) = member.follow(|_| ()).await.unwrap();
-    member.write_many(&(0..COUNT).map(Number).collect::<Vec<_>>()).await.unwrap();
+    // Writes would wait for credit, and be split into several batches.
+    let request = |number| Request {
+        payload: encode(Kind::Command, None, &Number(number), u64::MAX, false).unwrap(),
+        token: RequestToken::OTHER,
+        exclusive: false,
+        last_decree: false,
+    };
+    let batch = Command::Replicate((0..COUNT).map(request).collect());
+    member.inner.replica.shared().mailbox.event(Event::Command(batch));
     DECODED.set(0);
     let mut last = Position::default();
     for number in 0..COUNT {

@@ -20,6 +20,7 @@ mod on_loop;
 mod once;
 mod order;
 mod signals;
+mod sites;
 mod time;
 mod timeouts;
 mod tls;
@@ -30,13 +31,14 @@ mod web;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use super::*;
 use crate::node::replicated::Kind;
+use crate::replica::FinishUpgrades;
 use crate::testing::TestSet;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,8 +82,17 @@ fn members(count: u16) -> Vec<Member> {
     (0..count).map(member).collect()
 }
 
+/// [`Settings::new`] for a member that needs no operator, like those of a `TestSet`.
+fn founder(directory: impl Into<PathBuf>, id: &str, members: &[Member]) -> Result<Settings, SettingsError> {
+    let mut settings = Settings::new(directory, id, members)?;
+    settings.setup.marks_directory = true;
+    // Only Linux tells which user calls.
+    settings.setup.config.trust_network = !cfg!(target_os = "linux");
+    Ok(settings.setup(|setup| setup.finish_upgrades(FinishUpgrades::Auto)))
+}
+
 async fn start(directory: &Path, id: usize, members: &[Member]) -> Replicated<Texts> {
-    let settings = Settings::new(directory, &id.to_string(), members).unwrap();
+    let settings = founder(directory, &id.to_string(), members).unwrap();
     Replicated::start(settings, Texts::default).await.unwrap()
 }
 
@@ -216,7 +227,7 @@ async fn reads_outlive_a_restart_in_place() {
     let members = members(3);
     let mut set = Vec::new();
     for id in 1..=3 {
-        let settings = Settings::new(&directory.0, &id.to_string(), &members).unwrap();
+        let settings = founder(&directory.0, &id.to_string(), &members).unwrap();
         let settings = settings.setup(|setup| setup.step_down_in_place(false));
         set.push(Replicated::start(settings, Texts::default).await.unwrap());
     }
@@ -412,7 +423,7 @@ fn unreadable_commands_are_not_replicated() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_troubled_application_hangs_no_call() {
     let directory = crate::net::tls::fixture::Place::new();
-    let settings = Settings::new(&directory.0, "1", &members(1)).unwrap();
+    let settings = founder(&directory.0, "1", &members(1)).unwrap();
     let has_failed = Arc::new(AtomicBool::new(false));
     let create = move || Troubled(Arc::clone(&has_failed));
     let only =
@@ -434,6 +445,10 @@ async fn a_troubled_application_hangs_no_call() {
     assert!(matches!(written, Err(WriteError::Unknown(_))), "{written:?}");
     assert!(matches!(reason, Some(crate::replica::StopReason::Panicked(_))), "{reason:?}");
     assert_eq!(only.read(|_| ()).await, Err(ReadError::Stopped));
+
+    // Anybody may read the probes, and a message can quote a command.
+    let probe = format!("{:?}", bindings::health(&only));
+    assert!(probe.contains("panicked in the command at position") && !probe.contains("as told"), "{probe}");
 }
 
 /// A failure to save is not a refusal, which would end all checkpoints.

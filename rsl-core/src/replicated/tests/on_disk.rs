@@ -413,8 +413,8 @@ async fn a_backup_holds_the_whole_state() {
     set.member(2).backup(&backup).await.unwrap();
     restore_backup(&backup, &place.0, id, &members).unwrap();
     for loads in [1, 0] {
-        let settings = Settings::new(&place.0, "1", &members).unwrap();
-        let restored = Replicated::start_on_disk(settings, Ledger::open(&place.0).unwrap()).await.unwrap();
+        let settings = founder(&place.0, "1", &members).unwrap();
+        let restored = Replicated::start_on_disk(settings, Ledger::open).await.unwrap();
         assert_eq!(once(&restored).await, 1);
         assert_eq!(restored.read_local(|ledger| (ledger.kept.0.len(), ledger.loads)).unwrap(), (1, loads));
         restored.shutdown().await;
@@ -423,10 +423,32 @@ async fn a_backup_holds_the_whole_state() {
 
 /// The only member of a set, with its ledger in `place` and its log in `place/1`.
 async fn only(place: &Place, members: &[Member]) -> Replicated<OnDisk<Ledger>> {
-    let settings = Settings::new(&place.0, "1", members).unwrap();
-    let only = Replicated::start_on_disk(settings, Ledger::open(&place.0).unwrap()).await.unwrap();
+    let settings = founder(&place.0, "1", members).unwrap();
+    let only = Replicated::start_on_disk(settings.store(&place.0), Ledger::open).await.unwrap();
     until(|| only.is_leader()).await;
     only
+}
+
+/// [STOR-85]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_has_one_member_and_leaves_room_for_the_lock_of_its_program() {
+    let (place, members) = (Place::new(), members(2));
+    let store = place.0.join("shared");
+    let start = |id| {
+        let settings = founder(&place.0, id, &members).unwrap().store(&store);
+        Replicated::start_on_disk(settings, |directory| {
+            #[cfg(unix)]
+            fs::File::open(directory)?.try_lock()?;
+            Ledger::open(directory)
+        })
+    };
+    let first = start("1").await.unwrap();
+    let refused = start("2").await.map(drop).unwrap_err().to_string();
+    assert!(refused.contains("shared") && refused.contains("in use"), "{refused}");
+    #[cfg(unix)]
+    assert_eq!(std::os::unix::fs::MetadataExt::mode(&store.metadata().unwrap()) & 0o007, 0);
+    first.shutdown().await;
+    start("1").await.unwrap().shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -434,7 +456,7 @@ async fn no_change_removes_all_who_have_the_state() {
     let (place, other, members) = (Place::new(), Place::new(), members(2));
     let only = only(&place, &members[..1]).await;
     let settings = Settings::joining(&other.0, members[1].clone());
-    let new = Replicated::start_on_disk(settings, Ledger::open(&other.0).unwrap()).await.unwrap();
+    let new = Replicated::start_on_disk(settings, Ledger::open).await.unwrap();
     let (replica, wanted) = (only.inner.replica.clone(), settings::member_set(&members[1..]));
     let change = move || replica.propose_members(wanted, Cookie::NONE, Check::Nothing);
     let error = tokio::task::spawn_blocking(change).await.unwrap().unwrap_err().to_string();

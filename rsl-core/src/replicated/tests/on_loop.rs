@@ -38,7 +38,7 @@ impl Application for Named {
 async fn on_loop(directory: &Path) -> (Replicated<Named>, u64, mpsc::Sender<()>) {
     let (sender, receiver) = mpsc::channel();
     let receiver = Arc::new(Mutex::new(receiver));
-    let settings = Settings::new(directory, "1", &members(1)).unwrap();
+    let settings = founder(directory, "1", &members(1)).unwrap();
     let settings = settings.setup(|setup| setup.apply_on_loop(true).shared_threads(false));
     let node = Replicated::start(settings, move || Named(0, Arc::clone(&receiver))).await.unwrap();
     until(|| node.is_leader()).await;

@@ -1,6 +1,5 @@
 //! Repeated requests of clients that the set has forgotten.
 
-use super::super::machine::cookie_of;
 use super::late::begin;
 use super::*;
 use crate::net::tls::fixture::Place;
@@ -33,7 +32,7 @@ impl Application for Count {
 }
 
 async fn only_member(directory: &Path, members: &[Member]) -> Replicated<Count> {
-    let settings = Settings::new(directory, "1", members).unwrap();
+    let settings = founder(directory, "1", members).unwrap();
     let only = [Replicated::start(settings, Count::default).await.unwrap()];
     leader(&only).await;
     let [only] = only;
@@ -110,13 +109,13 @@ async fn a_repeat_in_a_long_queue_is_not_executed() {
 async fn a_logged_repeat_is_executed_again() {
     let directory = Place::new();
     let only = only_member(&directory.0, &members(1)).await;
-    write_all(&only, 0..1).await;
-    write_all(&only, 1..=MANY).await;
-    for client in [MANY, 0] {
-        only.submit(encode(Kind::Numbered(first_of(client)), None, &(), u64::MAX, true).unwrap(), cookie_of)
-            .unwrap()
-            .await
-            .unwrap();
+    let submit = |client| {
+        let request = encode(Kind::Numbered(first_of(client)), None, &(), u64::MAX, true).unwrap();
+        only.submit(request).unwrap()
+    };
+    let calls: Vec<_> = (0..=MANY).chain([MANY, 0]).map(submit).collect();
+    for call in calls {
+        call.await.unwrap();
     }
     assert_eq!(only.read(|count| count.0).await, Ok(MANY + 2));
     only.shutdown().await;

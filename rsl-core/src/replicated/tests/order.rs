@@ -76,18 +76,14 @@ async fn no_kind_of_write_overtakes_one_that_has_waited() {
     writes.push(begin(keyed("late")));
     assert_eq!(answers(writes).await, [0, 1, 2, 3, 4, 5]);
 
-    // Only a leader takes the other kinds, and it knows the clocks. So the test occupies the gate itself.
-    let first = member.inner.gate.join();
+    // Only a leader takes the other kinds.
     let writes = vec![
         begin(member.write(&0)),
         begin(async { Ok(member.write_many(&[0, 0, 0]).await?[0]) }),
         begin(member.write_once(id(2), &0)),
         begin(member.write(&0)),
     ];
-    assert_eq!(member.read(|count| count.0).await.unwrap(), 6);
-    drop(first);
     assert_eq!(answers(writes.into_iter().rev().collect()).await, [11, 10, 7, 6]);
-    assert!(!member.inner.gate.is_occupied());
 }
 
 /// Polls the writes in turns, until all are answered.
@@ -115,13 +111,13 @@ async fn a_write_that_is_dropped_expired_or_no_longer_polled_blocks_no_other() {
     let expired = member.write_anywhere(&0, Duration::from_millis(20)).await;
     assert!(matches!(expired, Err(WriteError::NotTaken)), "{expired:?}");
     let_member_0_lead(&mut set).await;
-    assert_eq!(member.write(&0).await.unwrap(), 0);
-    assert!(!member.inner.gate.is_occupied());
-    assert_eq!(forgotten.await.unwrap(), 1);
+    // Dropping a future does not cancel its command.
+    assert_eq!(member.write_anywhere(&0, TEST_TIMEOUT).await.unwrap(), 2);
+    assert_eq!(forgotten.await.unwrap(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backlog_costs_a_few_polls_for_each_write() {
+async fn a_backlog_costs_two_polls_for_each_write() {
     const WRITES: usize = 3000;
     let (mut set, member) = without_clocks().await;
     let (tasks, polls) = (tokio::task::LocalSet::new(), Rc::new(vec![Cell::new(0); WRITES]));
@@ -138,17 +134,16 @@ async fn a_backlog_costs_a_few_polls_for_each_write() {
     };
     let writes: Vec<_> = (0..WRITES).map(spawn).collect();
     let steps = async {
-        until(|| polls[0].get() >= 30).await;
+        until(|| polls[WRITES - 1].get() > 0).await;
         set.restart(1).await;
         for write in writes {
             write.await.unwrap().unwrap();
         }
     };
     tasks.run_until(steps).await;
-    // A write is polled to begin, for its turn and for its answer. Retries and roll calls may add some.
+    // A write is polled to begin, and for its answer.
     let total: usize = polls.iter().map(Cell::get).sum();
-    assert!(total < 12 * WRITES, "{total} polls");
-    assert!(!member.inner.gate.is_occupied());
+    assert!(total <= 2 * WRITES, "{total} polls");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -162,12 +157,11 @@ async fn a_stop_ends_every_write_in_the_line() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_that_waits_for_a_version_takes_no_place() {
+async fn a_command_that_waits_for_a_version_says_so_at_its_timeout() {
     let directory = crate::net::tls::fixture::Place::new();
-    let settings = Settings::new(&directory.0, "1", &members(3)).unwrap();
+    let settings = founder(&directory.0, "1", &members(3)).unwrap();
     let member = Replicated::start(settings, Count::default).await.unwrap();
-    let waiting = begin(member.write_anywhere(&1, TEST_TIMEOUT));
-    assert!(!member.inner.gate.is_occupied());
-    drop(waiting);
+    let result = member.write_anywhere(&1, Duration::from_millis(50)).await;
+    assert!(matches!(result, Err(WriteError::TooEarly { needs: 1, version: 0, .. })), "{result:?}");
     member.shutdown().await;
 }

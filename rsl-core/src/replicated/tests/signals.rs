@@ -66,6 +66,9 @@ async fn a_restarted_member_reads_locally_without_the_others() {
         }
         let state = set[0].read(count).await.unwrap();
         assert_eq!(set[0].read_local(count), Ok(state));
+        // A read of the empty state needs no log entry, but only a directory that has voted has a history.
+        let has_voted = || set[0].replica().status().unwrap().accepted.ballot != crate::types::Ballot::EMPTY;
+        until(has_voted).await;
         for member in set {
             member.shutdown().await;
         }
@@ -186,7 +189,7 @@ impl SlowSet {
 
     async fn start(&self, member: usize) -> Replicated<Slow> {
         let (settings, pace) = (
-            Settings::new(&self.place.0, &(member + 1).to_string(), &self.members[..3]),
+            founder(&self.place.0, &(member + 1).to_string(), &self.members[..3]),
             Arc::clone(&self.paces[member]),
         );
         Replicated::start(settings.unwrap(), move || Slow { count: 0, pace: Arc::clone(&pace) })

@@ -70,7 +70,7 @@ async fn a_lease_ends_by_itself_also_under_another_leader() {
         set.restart(member).await;
     }
     let old = super::encode(Kind::Command, Some(Time(1)), &3_600_000_u64, u64::MAX, true).unwrap();
-    set.member(set.leader().await).submit(old, machine::cookie_of).unwrap().await.map(drop).unwrap();
+    set.member(set.leader().await).submit(old).unwrap().await.map(drop).unwrap();
     assert_eq!(set.same_state(Lease::clone).await.ended, [ended.time.duration_since(UNIX_EPOCH).unwrap()]);
 }
 
@@ -85,7 +85,7 @@ async fn a_stream_shows_an_alarm_that_a_repeated_write_has_reached() {
     for minutes in [0, 30, 90, 120] {
         let time = Time::reaching(begun + Duration::from_mins(minutes));
         let request = super::encode(Kind::Numbered(id), Some(time), &HOUR, u64::MAX, true).unwrap();
-        member.submit(request, machine::cookie_of).unwrap().await.map(drop).unwrap();
+        member.submit(request).unwrap().await.map(drop).unwrap();
     }
     set.write(&(2 * HOUR)).await;
     let mut updates = Vec::new();
@@ -167,7 +167,7 @@ async fn the_start_fails_if_timed_would_never_be_called() {
         }
     }
     let directory = crate::net::tls::fixture::Place::new();
-    let settings = Settings::new(&directory.0, "1", &members(1)).unwrap();
+    let settings = founder(&directory.0, "1", &members(1)).unwrap();
     let Err(error @ StartFailure::TimedIsNotCalled(_)) =
         Replicated::start(settings, Forgetful::default).await
     else {

@@ -42,7 +42,7 @@ impl Application for Gated {
 async fn three(directory: &Path) -> (Vec<Replicated<Gated>>, [Arc<Gate>; 3]) {
     let (members, mut set, gates) = (members(3), Vec::new(), <[Arc<Gate>; 3]>::default());
     for (id, gate) in ["1", "2", "3"].into_iter().zip(gates.clone()) {
-        let settings = Settings::new(directory, id, &members).unwrap().read_timeout(SHORT);
+        let settings = founder(directory, id, &members).unwrap().read_timeout(SHORT);
         let settings = settings.setup(|setup| setup.step_down_in_place(false));
         set.push(Replicated::start(settings, move || Gated(Arc::clone(&gate))).await.unwrap());
     }

@@ -13,7 +13,7 @@ async fn a_member_is_added_with_tls() {
         let tls = tls.clone();
         Replicated::start(settings.setup(move |setup| setup.tls(tls.clone())), Texts::default)
     };
-    let mut set = vec![start(Settings::new(&directory.0, "1", &all[..1]).unwrap()).await.unwrap()];
+    let mut set = vec![start(founder(&directory.0, "1", &all[..1]).unwrap()).await.unwrap()];
     write(&set, "a=1").await;
     set.push(start(Settings::joining(&directory.0, all[1].clone())).await.unwrap());
     let added = tokio::time::timeout(Duration::from_secs(60), set[0].add_member(all[1].clone()));
@@ -37,7 +37,7 @@ async fn a_member_is_added_with_tls_by_name() {
         });
         Replicated::start(settings, Texts::default)
     };
-    let mut set = vec![start(Settings::new(&directory.0, "1", &all[..1]).unwrap()).await.unwrap()];
+    let mut set = vec![start(founder(&directory.0, "1", &all[..1]).unwrap()).await.unwrap()];
     write(&set, "a=1").await;
     set.push(start(Settings::joining(&directory.0, all[1].clone())).await.unwrap());
     let added = tokio::time::timeout(Duration::from_secs(60), set[0].add_member(all[1].clone()));
@@ -55,7 +55,7 @@ async fn a_set_changes_to_a_secret_and_back_one_member_at_a_time() {
     secrets.write("secret", SECRET);
     let start = |index: usize, has_secret: bool| {
         let file = if has_secret { secrets.0.join("secret") } else { "off".into() };
-        let settings = Settings::new(&directory.0, &(index + 1).to_string(), &all).unwrap();
+        let settings = founder(&directory.0, &(index + 1).to_string(), &all).unwrap();
         let settings = settings.setup(move |setup| setup.set("secret_file", &file).unwrap());
         Replicated::start(settings, Texts::default)
     };

@@ -54,7 +54,7 @@ async fn start_count<C: Codec>(
     id: usize,
     has_digest: bool,
 ) -> Replicated<Count<C>> {
-    let settings = Settings::new(&place.0, &id.to_string(), members).unwrap();
+    let settings = founder(&place.0, &id.to_string(), members).unwrap();
     Replicated::start(settings, move || Count(0, has_digest, PhantomData)).await.unwrap()
 }
 

@@ -76,13 +76,60 @@ async fn the_version_rises_when_the_last_member_has_it_and_stays() {
     );
 }
 
+/// [V7-53]
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_becomes_final_only_on_purpose() {
+    let (place, members) = (Place::new(), members(3));
+    let start = async |member: usize, own| {
+        let settings = founder(&place.0, &(member + 1).to_string(), &members).unwrap();
+        let settings = settings.setup(|setup| setup.finish_upgrades(FinishUpgrades::Manual));
+        Replicated::start(settings, move || Versioned { own, set: 0, quirk: 0 }).await
+    };
+    let restart = async |set: &mut Vec<Replicated<Versioned>>, member: usize, own| {
+        set[member].shutdown().await;
+        set[member] = start(member, own).await.unwrap();
+        set[member].ready().await.unwrap();
+    };
+    let mut set = Vec::new();
+    for member in 0..3 {
+        set.push(start(member, 1).await.unwrap());
+    }
+    // A new set needs no order for the version of its founders.
+    assert_eq!(set[0].write_anywhere(&1, TEST_TIMEOUT).await.unwrap(), 1);
+
+    for member in 0..2 {
+        restart(&mut set, member, 2).await;
+    }
+    let refused = set[0].finish_upgrade(TEST_TIMEOUT).await.unwrap_err();
+    assert!(
+        matches!(refused, WriteError::TooEarly { needs: 2, version: 1, is_pending: false, .. }),
+        "{refused}"
+    );
+    restart(&mut set, 2, 2).await;
+    let refused = set[0].write_anywhere(&2, TEST_TIMEOUT).await.unwrap_err();
+    assert!(matches!(refused, WriteError::TooEarly { is_pending: true, .. }), "{refused}");
+    assert!(refused.to_string().contains("finish-upgrade"), "{refused}");
+
+    // The refused call has left no order behind, and the way back is open.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    restart(&mut set, 2, 1).await;
+    restart(&mut set, 2, 2).await;
+    let follower = (leader(&set).await + 1) % 3;
+    set[follower].finish_upgrade(TEST_TIMEOUT).await.unwrap();
+    assert_eq!(set[follower].write_anywhere(&2, TEST_TIMEOUT).await.unwrap(), 2);
+    for member in &set {
+        member.finish_upgrade(TEST_TIMEOUT).await.unwrap();
+        member.shutdown().await;
+    }
+}
+
 /// [V7-49]
 #[tokio::test(flavor = "multi_thread")]
 async fn other_answers_stop_a_member_only_by_the_setting() {
     for stops in [false, true] {
         let (place, members, mut set) = (Place::new(), members(3), Vec::new());
         for (id, quirk) in [("1", 0), ("2", 0), ("3", 7)] {
-            let settings = Settings::new(&place.0, id, &members)
+            let settings = founder(&place.0, id, &members)
                 .unwrap()
                 .setup(move |setup| setup.stop_if_answers_differ(stops));
             set.push(Replicated::start(settings, move || Versioned { own: 0, set: 0, quirk }).await.unwrap());
@@ -106,7 +153,7 @@ async fn other_answers_stop_a_member_only_by_the_setting() {
 async fn a_command_that_an_earlier_run_has_applied_cannot_be_skipped() {
     let (place, members) = (Place::new(), members(1));
     let start = |quirk| {
-        Replicated::start(Settings::new(&place.0, "1", &members).unwrap(), move || Versioned {
+        Replicated::start(founder(&place.0, "1", &members).unwrap(), move || Versioned {
             own: 0,
             set: 0,
             quirk,
@@ -137,7 +184,7 @@ async fn a_kept_directory_has_its_version_and_skips_its_poison() {
     for file in kept.read_dir().unwrap().map(Result::unwrap) {
         std::fs::copy(file.path(), place.0.join("1").join(file.file_name())).unwrap();
     }
-    let settings = Settings::new(&place.0, "1", &members(1)).unwrap();
+    let settings = founder(&place.0, "1", &members(1)).unwrap();
     let member = Replicated::start(settings, || Versioned { own: 2, set: 0, quirk: 0 }).await.unwrap();
     assert_eq!(member.version(), 2);
     assert_eq!(member.write_anywhere(&2, TEST_TIMEOUT).await.unwrap(), 2);

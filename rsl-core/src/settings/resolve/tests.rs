@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use super::*;
+use crate::settings::ByteSize;
 use crate::settings::forms::Address;
 use crate::settings::{ALL, Admin, ConfigBuilder};
 use crate::types::{MemberId, ProtocolVersion};
@@ -123,13 +124,14 @@ fn an_unknown_variable_fails_only_a_start_that_it_would_leave_without_tls() {
 /// [DEC-30]
 #[test]
 fn a_misspelt_hold_fails_only_a_start_that_could_raise_the_version() {
-    let new = || new_service("127.0.0.1:4000");
+    let new = || new_service("127.0.0.1:4000").finish_upgrades(FinishUpgrades::Auto);
     for name in
         ["RSL_MAX_SETVERSION", "RSL_MAX_SET_VERISON", "RSL_MAXVERSION", "RSL_MAX_SET", "rsl_set_version"]
     {
         let refusal = resolve(new(), &[(name, "1")]).unwrap_err();
         assert!(refusal.contains(name) && refusal.contains("write RSL_MAX_SET_VERSION"), "{refusal}");
         resolve(new(), &[(name, "")]).unwrap();
+        resolve(new_service("127.0.0.1:4000"), &[(name, "1")]).unwrap();
         resolve(new(), &[(name, "1"), ("RSL_MAX_SET_VERSION", "1")]).unwrap();
         resolve(ported("127.0.0.1:4000"), &[(name, "1")]).unwrap();
     }
@@ -208,10 +210,30 @@ fn only_the_default_queue_limit_follows_the_memory_limit() {
         (setup.config.queue_limit.as_bytes() >> 20, setup.config.memory_for_writes.map(|bytes| bytes >> 20))
     };
     let plain = || new_service("127.0.0.1:4000");
-    assert_eq!(bounds(plain(), 400), (100, Some(100)));
-    assert_eq!(bounds(plain(), 4000), (512, Some(1000)));
+    assert_eq!(bounds(plain(), 384), (12, Some(32)));
+    assert_eq!(bounds(plain(), 24_000), (512, Some(2000)));
+    assert_eq!(bounds(ported("127.0.0.1:4000"), 400), (100, Some(100)));
     assert_eq!(bounds(plain().queue_limit(ByteSize::mib(512)), 400), (512, None));
     assert_eq!(bounds(plain().set("queue_limit", "512 MiB").unwrap(), 400), (512, None));
     let by_variable = plain().variables(|name| (name == "RSL_QUEUE_LIMIT").then(|| "200 MiB".into()));
     assert_eq!(bounds(by_variable, 400), (200, None));
+}
+
+/// [DEC-16]
+#[test]
+fn the_buffers_and_the_keys_of_a_new_service_follow_the_memory_limit() {
+    let mib = |mut setup: Setup| {
+        setup.config.fit_into(192 << 20);
+        let Config { max_cache_len, stream_memory, key_memory, max_message_size, key_share, .. } =
+            setup.config;
+        let sizes = [max_cache_len, stream_memory, key_memory, max_message_size];
+        (sizes.map(|size| size.as_bytes() >> 20), key_share.map(|bytes| bytes >> 20))
+    };
+    let near = "127.0.0.1:4000";
+    assert_eq!(mib(new_service(near)), ([4, 3, 512, 100], Some(24)));
+    assert_eq!(mib(ported(near)), ([50, 8, 512, 100], None));
+    let choices = [("max_cache_len", "40 MiB"), ("stream_memory", "8 MiB"), ("key_memory", "512 MiB")];
+    let chosen =
+        choices.iter().fold(new_service(near), |setup, (name, value)| setup.set(name, value).unwrap());
+    assert_eq!(mib(chosen), ([40, 8, 512, 100], None));
 }

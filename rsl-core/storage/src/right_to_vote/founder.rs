@@ -17,7 +17,13 @@ impl Directory {
     /// Whether the directory has the mark of `rsl init`.
     #[must_use]
     pub fn has_founder_mark(&self) -> bool {
-        self.disk.open(&self.path().join(FOUNDER_FILE), OpenMode::Read).is_ok()
+        match self.disk.open(&self.path().join(FOUNDER_FILE), OpenMode::Read) {
+            // The mark may belong to the operator.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                Listing::read(&*self.disk, self.path()).is_ok_and(|listing| listing.has(FOUNDER_FILE))
+            }
+            opened => opened.is_ok(),
+        }
     }
 
     /// Removes that mark, so that it cannot begin another set after a loss of the history.

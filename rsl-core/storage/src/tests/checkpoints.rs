@@ -509,6 +509,7 @@ fn opening_prepares_the_directory() {
     assert_eq!(open("/srv/other", false).unwrap(), Path::new("/srv/other"));
     disk.create_dir(&data.join("Temp/kept")).unwrap();
     disk.put(&data.join("Temp/Cod1.tmp"), b"left over");
+    disk.put(&data.join("Temp/rsl.ours"), b"a mark of an old directory");
     disk.put(&data.join("Temp/kept/file"), b"kept");
     assert_eq!(open("/srv/work", true).unwrap(), data);
     assert_eq!(disk.paths(), [data.join("Temp/kept/file")]);

@@ -30,20 +30,26 @@ pub enum InitError {
 /// # Errors
 /// When the directory cannot be that of a new set's founder, or the disk fails.
 pub fn init(disk: &dyn Disk, directory: &Path) -> Result<(), InitError> {
+    check_init(disk, directory)?;
+    match disk.open(&directory.join(FOUNDER_FILE), OpenMode::Create) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error.into()),
+        // An interrupted run may have left a mark that is not durable.
+        _ => Ok(disk.sync_dir(directory)?),
+    }
+}
+
+/// Makes the checks of [`init`], and changes nothing.
+///
+/// # Errors
+/// Like [`init`].
+pub fn check_init(disk: &dyn Disk, directory: &Path) -> Result<(), InitError> {
     if is_being_restored(disk, directory)? {
         return Err(InitError::UnfinishedRestore);
     }
     if has_had_history(disk, directory)? {
         return Err(InitError::HasHistory);
     }
-    if let Some(member) = member_below(disk, directory)? {
-        return Err(InitError::HoldsMember(member));
-    }
-    match disk.open(&directory.join(FOUNDER_FILE), OpenMode::Create) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error.into()),
-        // An interrupted run may have left a mark that is not durable.
-        _ => Ok(disk.sync_dir(directory)?),
-    }
+    member_below(disk, directory)?.map_or(Ok(()), |member| Err(InitError::HoldsMember(member)))
 }
 
 /// Finds a member directory inside `directory`, unless a replica has started in `directory` itself.

@@ -24,7 +24,7 @@ pub use backup::{BackupFile, Exactly, Stage, is_unchecked, require_new_file};
 pub use checks::{journal_problem, plan_start, shortfall, start_refusal, without_history};
 pub use chosen::{ChosenEnd, ChosenVotes, read_chosen};
 pub use cut::{Timekeeping, Until};
-pub use init::{InitError, init};
+pub use init::{InitError, check_init, init};
 pub use paths::{is_replica_file, member_directory};
 pub use recover::{NewSet, NoChoice, choose_survivor, examine_survivor};
 pub use restore::{BackupError, restore_directory, restore_with_token, restored_members};

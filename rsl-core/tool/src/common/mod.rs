@@ -2,6 +2,7 @@
 
 pub mod error;
 pub mod host_state;
+pub mod log;
 pub mod member;
 pub mod output;
 pub mod random_requests;

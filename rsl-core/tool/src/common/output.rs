@@ -10,6 +10,8 @@
 use std::fmt::{self, Display};
 use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,6 +21,8 @@ use rsl_core::types::Escaped;
 const NOT_WRITTEN: u8 = 2;
 /// The delay between attempts to write to a full non-blocking pipe.
 const WRITE_RETRY_DELAY: Duration = Duration::from_millis(5);
+/// The longest wait for one line, after [`limit_waits`].
+const MAX_WAIT: Duration = Duration::from_secs(2);
 
 /// Whether standard output is still writable.
 enum State {
@@ -28,6 +32,37 @@ enum State {
 }
 
 static STATE: Mutex<State> = Mutex::new(State::Open);
+/// See [`limit_waits`].
+static LIMITS_WAITS: AtomicBool = AtomicBool::new(false);
+
+/// From now on, [`announce`], [`print_error`] and [`end`] wait only briefly for a full pipe. A replica must
+/// serve and exit even if nobody reads its output.
+pub fn limit_waits() {
+    LIMITS_WAITS.store(true, Ordering::Relaxed);
+}
+
+/// Writes a line with one call, so that lines of several processes do not interleave. There is nowhere to
+/// report a failure.
+fn write_line<W: Write + 'static>(output: fn() -> W, text: impl Display) {
+    let line = format!("{}\n", Escaped(text));
+    let write = move || {
+        let mut output = output();
+        let _ = output.write_all(line.as_bytes()).and_then(|()| output.flush());
+    };
+    if LIMITS_WAITS.load(Ordering::Relaxed) {
+        let (running, ended) = mpsc::channel::<()>();
+        let write = write.clone();
+        let write_and_tell = move || {
+            write();
+            drop(running);
+        };
+        if std::thread::Builder::new().spawn(write_and_tell).is_ok() {
+            let _ = ended.recv_timeout(MAX_WAIT);
+            return;
+        }
+    }
+    write();
+}
 
 /// A writer on which each `write!` or `writeln!` is at most one line, whatever its arguments contain.
 #[derive(Debug)]
@@ -131,16 +166,13 @@ pub fn print_line(text: impl Display) {
 
 /// Prints a line to standard error, if it can be written.
 pub fn print_error(text: impl Display) {
-    // Use one call, so that lines of several processes do not interleave. There is nowhere to
-    // report a failure.
-    let _ = io::stderr().write_all(format!("{}\n", Escaped(text)).as_bytes());
+    write_line(io::stderr, text);
 }
 
 /// Prints and flushes a line from a running replica, which other processes may wait for. A write
 /// error does not stop the replica, and the next line is attempted as usual.
 pub fn announce(text: impl Display) {
-    let mut out = io::stdout().lock();
-    let _ = out.write_all(format!("{}\n", Escaped(text)).as_bytes()).and_then(|()| out.flush());
+    write_line(io::stdout, text);
 }
 
 /// Prints the help or a command-line error, and returns the exit code.
@@ -176,6 +208,10 @@ pub fn is_open() -> bool {
 /// Flushes standard output and returns the final exit code: `code`, or 2 instead of 0 if the output
 /// could not be written.
 pub fn end(code: ExitCode) -> ExitCode {
+    if LIMITS_WAITS.load(Ordering::Relaxed) {
+        // Each line was flushed, or still holds the lock of standard output.
+        return code;
+    }
     // It never fails.
     let _ = Stdout.flush();
     let State::Failed(error) = &*STATE.lock() else { return code };

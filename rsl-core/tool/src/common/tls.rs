@@ -60,15 +60,31 @@ impl TlsArgs {
         self.apply_variables_then_flags(variables())
     }
 
+    /// The flags as names and values of settings, for a command that runs a member.
+    ///
+    /// # Errors
+    /// When a value is empty, or not Unicode.
+    pub fn as_settings(&self) -> Result<Vec<(String, String)>, String> {
+        self.refuse_empty()?;
+        let setting = |(flag, value): &(String, OsString)| {
+            let value = value.to_str().ok_or_else(|| format!("{flag} is not Unicode"))?;
+            Ok((flag.clone(), value.to_owned()))
+        };
+        self.0.iter().map(setting).collect()
+    }
+
+    /// An unset shell variable gives an empty value, which must not turn TLS off silently.
+    fn refuse_empty(&self) -> Result<(), String> {
+        let empty = self.0.iter().find(|(_, value)| value.to_string_lossy().trim().is_empty());
+        empty.map_or(Ok(()), |(flag, _)| Err(format!("{flag} is empty")))
+    }
+
     /// Applies `variables` and then the flags, which thus take precedence.
     fn apply_variables_then_flags(&self, variables: Vec<(String, OsString)>) -> Result<(), String> {
         for warning in unknown_variables() {
             output::print_error(format_args!("warning: {warning}"));
         }
-        // An unset shell variable gives an empty value, which must not turn TLS off silently.
-        if let Some((flag, _)) = self.0.iter().find(|(_, value)| value.to_string_lossy().trim().is_empty()) {
-            return Err(format!("{flag} is empty"));
-        }
+        self.refuse_empty()?;
         let all = variables.iter().chain(&self.0).map(|(name, value)| (name.as_str(), value.as_os_str()));
         configure_tls(&Tls::process(), all).map_err(|error| error.to_string())
     }
@@ -132,9 +148,7 @@ pub fn make_certificate(directory: &Path) -> Result<String, String> {
     let mut parameters = CertificateParams::default();
     parameters.distinguished_name.push(DnType::CommonName, "rsl rehearsal");
     let certificate = parameters.self_signed(&key).map_err(|error| failed(&error))?;
-    std::fs::create_dir_all(directory).map_err(|error| failed(&error))?;
-    let text = certificate.pem() + &key.serialize_pem();
-    std::fs::write(directory.join("rsl.pem"), text).map_err(|error| failed(&error))?;
+    write_private(directory, &(certificate.pem() + &key.serialize_pem())).map_err(|error| failed(&error))?;
     Ok(Thumbprint::sha1(certificate.der()).to_string())
 }
 
@@ -149,12 +163,16 @@ pub fn copy_certificate(file: &Path, directory: &Path) -> Result<String, String>
         .map_err(|_| failed(&"it has no certificate in PEM form"))?;
     PrivateKeyDer::from_pem_slice(text.as_bytes())
         .map_err(|_| failed(&"it has no private key in PEM form without a password"))?;
-    std::fs::create_dir_all(directory).map_err(|error| failed(&error))?;
-    // The copy is for its owner alone.
-    let mut copy = tempfile::NamedTempFile::new_in(directory).map_err(|error| failed(&error))?;
-    copy.write_all(text.as_bytes()).map_err(|error| failed(&error))?;
-    copy.persist(directory.join("rsl.pem")).map_err(|error| failed(&error))?;
+    write_private(directory, &text).map_err(|error| failed(&error))?;
     Ok(Thumbprint::sha1(&certificate).to_string())
+}
+
+/// Writes a certificate with its key into a file that only its owner can read.
+fn write_private(directory: &Path, text: &str) -> std::io::Result<()> {
+    std::fs::create_dir_all(directory)?;
+    let mut file = tempfile::NamedTempFile::new_in(directory)?;
+    file.write_all(text.as_bytes())?;
+    Ok(file.persist(directory.join("rsl.pem")).map(drop)?)
 }
 
 /// Returns TLS settings that use a certificate from [`make_certificate`].

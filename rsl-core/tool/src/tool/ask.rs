@@ -14,6 +14,7 @@ use rsl_core_net::address::{real, stand_in};
 use rsl_core_net::admin::{self, Way};
 use rsl_core_net::hosts::HEAD_START;
 use rsl_core_net::learn::{self, LearnCanceller, LearnError, LearnTimeouts, status_announced};
+use rsl_core_protocol::engine::DEFAULT_PRIORITY;
 use rsl_core_protocol::format::{CheckpointHeader, PAGE};
 use rsl_core_protocol::wire::admin::{Description, Findings, Request};
 use rsl_core_protocol::wire::{Announcement, Header, Message, StatusResponse};
@@ -27,7 +28,9 @@ const PACKET_PORT_SILENCE: Duration = Duration::from_millis(500);
 /// The longest checkpoint header that is read for its members.
 const MAX_HEADER: u64 = 256 << 20;
 /// The major and the minor version of the oldest release that the tool works with.
-const OLDEST_RELEASE: (u32, u32) = (1, 5);
+const OLDEST_RELEASE: (u32, u32) = (2, 0);
+/// The first release that knows witnesses and priorities.
+const RELEASE_WITH_SITES: (u32, u32) = (3, 0);
 
 /// A replica's response. A legacy replica sends no announcement.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +48,11 @@ impl Answer {
     /// Whether the replica runs this library without a feature that the [oldest release](OLDEST_RELEASE) has.
     pub(crate) fn lacks_features(&self) -> bool {
         self.announcement.is_some_and(|announced| announced.features & Announcement::REQUEST_HASHES == 0)
+    }
+
+    /// Whether the process runs as a witness.
+    pub(crate) fn is_witness(&self) -> bool {
+        self.announcement.is_some_and(|announced| announced.features & Announcement::WITNESS != 0)
     }
 
     /// The identity of the replica's set, if it has announced one that the members have agreed on.
@@ -207,9 +215,22 @@ pub(crate) fn too_old(member: MemberId) -> String {
 
 /// Fails if `release`, as the findings of `member` name it, is older than the [oldest](OLDEST_RELEASE).
 pub(crate) fn check_release(member: MemberId, release: &str) -> Result<(), String> {
+    if major_and_minor(release) < OLDEST_RELEASE { Err(too_old(member)) } else { Ok(()) }
+}
+
+fn major_and_minor(release: &str) -> (u32, u32) {
     let mut numbers = release.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
-    let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    if version < OLDEST_RELEASE { Err(too_old(member)) } else { Ok(()) }
+    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
+}
+
+/// Whether the release of a replica knows witnesses and priorities.
+pub(crate) fn knows_sites(findings: &Findings) -> bool {
+    major_and_minor(&findings.release) >= RELEASE_WITH_SITES
+}
+
+/// The setting `lead_priority` of a replica, if its release has one.
+pub(crate) fn lead_priority(findings: &Findings) -> Option<u32> {
+    knows_sites(findings).then(|| findings.lead_priority.unwrap_or(DEFAULT_PRIORITY))
 }
 
 /// Asks a replica for its description.
@@ -285,6 +306,11 @@ pub(crate) fn role(number: u32) -> String {
     }
 }
 
+/// A role for a table.
+pub(crate) fn marked_role(role: &str, is_witness: bool) -> String {
+    format!("{role}{}", if is_witness { " (witness)" } else { "" })
+}
+
 /// The first decree of a log as text. A replica without a log reports the largest signed number.
 pub(crate) fn first_decree(decree: u64) -> String {
     if decree == i64::MAX.unsigned_abs() { "none".to_owned() } else { decree.to_string() }
@@ -294,14 +320,26 @@ pub(crate) fn first_decree(decree: u64) -> String {
 mod tests {
     use super::*;
 
+    /// [V7-71] [V7-72]
+    #[test]
+    fn release_2_has_no_witnesses_and_no_priority() {
+        let of = |release: &str| {
+            let mut findings = Findings::default();
+            findings.release = release.to_owned();
+            (knows_sites(&findings), lead_priority(&findings))
+        };
+        assert_eq!(of("2.0.0 (commit 7778644e)"), (false, None));
+        assert_eq!(of(rsl_core::RELEASE), (true, Some(1)));
+    }
+
     #[test]
     fn a_release_is_compared_by_its_numbers() {
         let check = |release| check_release(MemberId::from_number(1), release);
-        for release in ["1.5.0 (commit 55da8649)", "1.10.0 (commit unknown)", "2.0.0", rsl_core::RELEASE] {
+        for release in ["2.0.0 (commit 7778644e)", "10.0.0 (commit unknown)", "2.1.0", rsl_core::RELEASE] {
             assert_eq!(check(release), Ok(()), "{release}");
         }
-        for release in ["1.4.0 (commit 0a1b2c3d)", "1.1.0", ""] {
-            assert!(check(release).unwrap_err().starts_with("member 1 runs a release before 1.5.0"));
+        for release in ["1.5.0 (commit 55da8649)", "1.10.0", ""] {
+            assert!(check(release).unwrap_err().starts_with("member 1 runs a release before 2.0.0"));
         }
     }
 }

@@ -103,6 +103,7 @@ pub(crate) fn contents(named: &Named) -> Option<Value> {
         Named::ForwardRepeated(_, id) | Named::ForwardRefused(_, id) => {
             json!({ "ballotId": ballot, "batch": batch(id) })
         }
+        Named::Ping(_, at) | Named::Pong(_, at) => json!({ "atMicros": hex64(at.0) }),
         _ => return None,
     })
 }

@@ -16,3 +16,4 @@ pub mod settings;
 pub mod status;
 pub mod verify;
 pub mod vouch;
+pub mod witness;

@@ -13,7 +13,7 @@ use rsl_core::types::{Decree, Node};
 use rsl_core_node::replicated::saved_by;
 use rsl_core_protocol::format::{FileName, PROGRESS_FILE, Progress, Promise};
 use rsl_core_storage::tools::{NewSet, NoChoice, choose_survivor, create_directories, examine_survivor};
-use rsl_core_storage::{CheckpointReader, Disk, PlannedStart, Survivor, ToolDisk};
+use rsl_core_storage::{CheckpointReader, Disk, PlannedStart, Survivor, ToolDisk, read_identity};
 
 use crate::common::output;
 use crate::common::text_input::values::warn_about;
@@ -46,10 +46,11 @@ use crate::tool::inspect::survey::require_directory;
 /// another path. Repeat that until the warning ends.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The member directories that are left.
+    /// The member directories that are left. That of a witness is as good as any, and may have the newest
+    /// log.
     #[arg(required = true, value_name = "DIR")]
     directories: Vec<PathBuf>,
-    /// The members of the new set: ID@HOST:PORT[:LEARNPORT],...
+    /// The members of the new set: ID@HOST:PORT[:LEARNPORT],... A witness has /#witness after its address.
     #[arg(long, value_name = "LIST", requires = "into")]
     members: Option<List>,
     /// Where the new directories are made, one for each member, named after its id. It must not contain them
@@ -76,7 +77,9 @@ impl Args {
 
     /// Returns false if it has printed why no new set can be made.
     fn recover(&self) -> io::Result<bool> {
-        let survivors = self.examine_all()?;
+        let mut survivors = self.examine_all()?;
+        // The last of equal directories is chosen, and the checkpoint of a witness may be much older.
+        survivors.sort_by_key(|survivor| !is_witness(survivor));
         let best = match choose_survivor(&ToolDisk::InPlace, &survivors) {
             Ok(best) => best,
             Err(why) => {
@@ -95,7 +98,7 @@ impl Args {
             output::print_line("Nothing was written: --members and --into make the new set.");
             return Ok(true);
         };
-        if let Some(problem) = best.problem(nodes) {
+        if let Some(problem) = best.problem(nodes).or_else(|| problem_with_witness(best, nodes)) {
             output::print_line(format_args!("problem  {problem}"));
             return Ok(false);
         }
@@ -118,8 +121,9 @@ impl Args {
                     let start = survivor.start();
                     let accepted = start.accepted.position();
                     output::print_line(format_args!(
-                        "{}: accepted decree {} under ballot {}, executes up to {}",
+                        "{}{}: accepted decree {} under ballot {}, executes up to {}",
                         path.display(),
+                        if is_witness(&survivor) { " (witness)" } else { "" },
                         accepted.decree,
                         accepted.ballot.id,
                         start.executed
@@ -149,6 +153,18 @@ impl Args {
             }
         }
     }
+}
+
+fn is_witness(survivor: &Survivor) -> bool {
+    let identity = read_identity(&ToolDisk::InPlace, survivor.path()).ok().flatten();
+    identity.is_some_and(|own| survivor.start().voting_configuration.members.is_witness(own.member))
+}
+
+/// No member would start in a set with a witness and a state on disk [V7-72].
+fn problem_with_witness(best: &Survivor, nodes: &[Node]) -> Option<String> {
+    let witness = nodes.iter().find(|node| node.is_witness())?;
+    store::needed_by(best.path(), best.start())?;
+    Some(format!("member {} is a witness, which a set with a state on disk cannot have", witness.id))
 }
 
 /// Says from which directory the new set continues, what may be lost, and which store it needs.

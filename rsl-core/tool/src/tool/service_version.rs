@@ -15,6 +15,22 @@ pub(crate) fn of_set<'a>(members: impl IntoIterator<Item = &'a Findings>) -> Opt
     members.into_iter().filter_map(|found| Some(found.service.as_ref()?.state.as_ref()?.set_version)).max()
 }
 
+/// The version to which the set would rise if its upgrade were finished.
+pub(crate) fn pending<'a>(members: impl IntoIterator<Item = &'a Findings> + Clone) -> Option<u32> {
+    let of_set = of_set(members.clone())?;
+    // A set that has logged nothing takes the version of its founders by itself.
+    let has_history = |found: &Findings| {
+        let at_start = found.service.iter().filter_map(|report| Some(report.state.as_ref()?.started_after));
+        at_start.chain(found.requests.last().map(|last| last.0)).any(|decree| decree.0 > 1)
+    };
+    members.clone().into_iter().find(|found| has_history(found))?;
+    members.into_iter().filter_map(of_member).max().filter(|newest| *newest > of_set)
+}
+
+pub(crate) fn line_of_pending(version: u32) -> String {
+    format!("the upgrade to version {version} is pending: when all members have it, run `rsl finish-upgrade`")
+}
+
 /// The line below the table.
 pub(crate) fn line(of_set: u32) -> String {
     format!("the set has service version {of_set}")

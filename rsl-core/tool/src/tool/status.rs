@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::common::output;
 use crate::common::text_input::values::duration;
 use crate::common::tls::TlsArgs;
-use crate::tool::ask::{Answer, find, findings_at, first_decree, for_all, release, role, version};
+use crate::tool::ask::{self, Answer, find, findings_at, first_decree, for_all, release, role, version};
 use crate::tool::inspect::identity::{NO_IDENTITY, claim_fields, claim_text};
 use crate::tool::service_version;
 
@@ -21,8 +21,8 @@ use crate::tool::service_version;
 /// Each HOST:PORT is a learn port, or a packet port whose learn port is the next one. The query is a
 /// StatusQuery in version 1, which every replica can read; it changes nothing. The lines below the table show
 /// which replicas belong to which set, and which release they run; legacy replicas do not know their set. For
-/// a service on `Replicated`, it also shows the service's version at each member and in the set. Exit code 1
-/// if a replica does not answer.
+/// a service on `Replicated`, it also shows the service's version at each member and in the set. Witnesses
+/// are marked, and priorities are shown if one is set. Exit code 1 if a replica does not answer.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The replicas.
@@ -81,6 +81,10 @@ impl Reply {
     fn service_version(&self) -> Option<u32> {
         service_version::of_member(self.findings.as_ref()?)
     }
+
+    fn lead_priority(&self) -> Option<u32> {
+        ask::lead_priority(self.findings.as_ref().filter(|_| !self.answer.is_witness())?)
+    }
 }
 
 fn table(replicas: &[Replica<'_>]) -> Table {
@@ -98,14 +102,19 @@ fn table(replicas: &[Replica<'_>]) -> Table {
         "log from",
         "checkpoint",
     ];
-    let shows_versions = replicas.iter().flat_map(|it| &it.reply).any(|it| it.service_version().is_some());
+    let replies = || replicas.iter().flat_map(|it| &it.reply);
+    let shows_priorities = replies().flat_map(|it| &it.findings).any(|found| found.lead_priority.is_some());
+    if shows_priorities {
+        header.push("priority");
+    }
+    let shows_versions = replies().any(|it| it.service_version().is_some());
     if shows_versions {
         header.push(service_version::HEADING);
     }
     table.set_header(header);
     for Replica { name, reply } in replicas {
         let cells = match reply {
-            Ok(reply) => to_row(name, reply),
+            Ok(reply) => to_row(name, reply, shows_priorities),
             Err(_) => vec![(*name).to_owned(), String::new(), "no answer".to_owned()],
         };
         table.add_row(cells.into_iter().map(Escaped));
@@ -140,9 +149,12 @@ fn print_notes(replicas: &[Replica<'_>]) {
     findings_by_set.remove(&None);
     let has_several_sets = findings_by_set.len() > 1;
     for (set, findings) in findings_by_set {
-        let Some(version) = service_version::of_set(findings) else { continue };
+        let Some(version) = service_version::of_set(findings.clone()) else { continue };
         let prefix = set.filter(|_| has_several_sets).map(|set| format!("{set}: ")).unwrap_or_default();
         output::print_line(format_args!("{prefix}{}", service_version::line(version)));
+        if let Some(pending) = service_version::pending(findings) {
+            output::print_line(format_args!("{prefix}{}", service_version::line_of_pending(pending)));
+        }
     }
     for (release, names) in by_release {
         output::print_line(Escaped(format!("release {release}: {}", names.join(", "))));
@@ -200,6 +212,8 @@ fn to_json(Replica { name, reply }: &Replica<'_>) -> Value {
         "address": name,
         "id": status.header.member.to_string(),
         "role": role(status.state),
+        "witness": answer.is_witness(),
+        "leadPriority": reply.lead_priority(),
         "decree": status.header.decree.0,
         "ballot": ballot(&status.header.ballot),
         "maxBallot": ballot(&status.max_ballot),
@@ -221,14 +235,14 @@ fn to_json(Replica { name, reply }: &Replica<'_>) -> Value {
     value
 }
 
-fn to_row(name: &str, reply: &Reply) -> Vec<String> {
+fn to_row(name: &str, reply: &Reply, shows_priorities: bool) -> Vec<String> {
     let answer = &reply.answer;
     let status = &answer.status;
     let header = &status.header;
     let mut row = vec![
         name.to_owned(),
         header.member.to_string(),
-        role(status.state),
+        ask::marked_role(&role(status.state), answer.is_witness()),
         header.decree.0.to_string(),
         ballot_text(&header.ballot),
         ballot_text(&status.max_ballot),
@@ -240,6 +254,9 @@ fn to_row(name: &str, reply: &Reply) -> Vec<String> {
             decree => format!("{decree} ({} bytes)", status.log.checkpoint_size),
         },
     ];
+    if shows_priorities {
+        row.push(reply.lead_priority().map(|priority| priority.to_string()).unwrap_or_default());
+    }
     row.extend(reply.service_version().map(|version| version.to_string()));
     row
 }

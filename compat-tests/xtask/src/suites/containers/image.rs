@@ -11,14 +11,26 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 use compat_support::native;
 
-use super::stack::Stack;
 use super::{deployment_file, docker, output_of};
 use crate::base::cargo::built_binary;
 
 /// What `RUN` starts in the last stage.
 const SYSTEM_PROGRAMS: [&str; 2] = ["/bin/sh", "/usr/bin/install"];
 
-pub(super) fn build(stack: &Stack) -> Result<()> {
+/// The image is removed with this value.
+pub(super) struct Image {
+    pub(super) tag: String,
+}
+
+impl Drop for Image {
+    fn drop(&mut self) {
+        if let Err(error) = docker(&["rmi", &self.tag]) {
+            println!("{error:#}");
+        }
+    }
+}
+
+pub(super) fn build() -> Result<Image> {
     let context = tempfile::tempdir()?;
     let programs = [native::rsl()?, built_binary("debug", "http-store")];
     for program in &programs {
@@ -36,8 +48,9 @@ pub(super) fn build(stack: &Stack) -> Result<()> {
     let steps = steps.replace("--from=build /out/", "");
     fs::write(context.path().join("Dockerfile"), format!("FROM scratch\nCOPY system/ /\n{steps}"))?;
     let context = context.path().to_string_lossy();
-    docker(&["build", "--network=none", "--force-rm", "--no-cache", "--tag", &stack.image(), &context])?;
-    Ok(())
+    let tag = format!("http-store:rsl-check-{}", std::process::id());
+    docker(&["build", "--network=none", "--force-rm", "--no-cache", "--tag", &tag, &context])?;
+    Ok(Image { tag })
 }
 
 /// The shared libraries that these programs load, with the loader.

@@ -1,10 +1,14 @@
 //! The check "containers": the image and the Compose file of the example `http-store` keep every acknowledged
-//! write through the faults of a deployment, and never begin a set by themselves.
+//! write through the faults of a deployment, and never begin a set by themselves. `sites` does the same for
+//! the layouts with a witness.
 
+mod http;
 mod image;
 mod load;
+mod sites;
 mod stack;
 
+use std::fs;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,37 +17,51 @@ use anyhow::{Context as _, Result, bail, ensure};
 use compat_support::native;
 
 use self::load::Load;
-use self::stack::{MEMBERS, Member, Stack};
+use self::stack::{Member, Stack};
 use crate::base::steps::{Outcome, Steps};
 use crate::suites::examples;
 
+pub(crate) use sites::add_nightly_steps;
+
 const STEP: &str = "containers";
+const MEMBERS: [Member; 3] = [1, 2, 3];
 /// Only a check that fails waits so long.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Ten election delays, in which a set that may serve does so.
 const TIME_TO_SERVE: Duration = Duration::from_secs(7);
 
 pub(crate) fn add_step(steps: &mut Steps) {
-    if !steps.includes(STEP) {
+    with_compose(steps, STEP, check);
+}
+
+fn with_compose(
+    steps: &mut Steps,
+    step: &str,
+    check: impl FnOnce(&'static [&'static str]) -> Result<Outcome>,
+) {
+    if !steps.includes(step) {
         return;
     }
     match stack::find_compose() {
-        Ok(compose) => steps.run(STEP, || check(compose)),
-        Err(reason) => steps.skip(STEP, &reason.to_string()),
+        Ok(compose) => steps.run(step, || check(compose)),
+        Err(reason) => steps.skip(step, &reason.to_string()),
     }
 }
 
 fn check(compose: &'static [&'static str]) -> Result<Outcome> {
     ensure!(examples::build()?.is_ok(), "the examples do not compile");
-    let stack = Stack::new(compose)?;
-    image::build(&stack)?;
+    let image = image::build()?;
+    let file = fs::read_to_string(deployment_file("compose.yaml"))?;
+    let stack = Stack::new(compose, &image, &file, &MEMBERS)?;
     run(&stack).inspect_err(|_| stack.print_logs())?;
+    drop(stack);
+    sites::check_briefly(compose, &image)?;
     Ok(Outcome::check(true))
 }
 
 fn run(stack: &Stack) -> Result<()> {
     found(stack)?;
-    let load = Load::new(stack);
+    let load = Load::new(stack, &MEMBERS, Duration::from_millis(50));
     load.beside(|| {
         kill_leader(stack, &load)?;
         disconnect_leader(stack, &load)?;
@@ -150,7 +168,7 @@ fn expect_no_set(stack: &Stack) -> Result<()> {
             Ok(())
         })?;
     }
-    let write = stack.put(1, "colour", TIME_TO_SERVE);
+    let write = stack.put(1, "colour", "red", TIME_TO_SERVE);
     ensure!(matches!(write.status, Some(503 | 504)), "a write to the empty members got {write:?}");
     for member in MEMBERS {
         stack.probe(member, "healthz").expect(200)?;

@@ -1,20 +1,22 @@
-//! A Compose project of the example's file, with a name, a secret and a closed network of its own.
+//! A Compose project of one of the example's files, with a name, a secret and a closed network of its own.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
 use std::process::Command;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use compat_support::native;
 use tempfile::TempDir;
 
-use super::{deployment_file, docker, output_of};
+use super::http::{self, Answer};
+use super::image::Image;
+use super::{docker, output_of};
 
 pub(super) type Member = u8;
-pub(super) const MEMBERS: [Member; 3] = [1, 2, 3];
 
 const CLIENT_PORT: u16 = 8000;
 const PROBE_PORT: u16 = 9464;
@@ -29,7 +31,7 @@ pub(super) fn find_compose() -> Result<&'static [&'static str]> {
     commands.into_iter().find(works).context("Docker Compose is not installed")
 }
 
-/// Its containers, volumes, network and image end with it.
+/// Its containers, volumes and network end with it.
 pub(super) struct Stack {
     compose: &'static [&'static str],
     name: String,
@@ -37,28 +39,18 @@ pub(super) struct Stack {
     addresses: Mutex<BTreeMap<Member, IpAddr>>,
 }
 
-/// An answer over HTTP.
-#[derive(Debug)]
-pub(super) struct Answer {
-    /// `None` if no answer came.
-    pub(super) status: Option<u16>,
-    pub(super) body: String,
-}
-
-impl Answer {
-    /// The body, if the answer has this status.
-    pub(super) fn expect(self, status: u16) -> Result<String> {
-        ensure!(self.status == Some(status), "expected {status}, and got {self:?}");
-        Ok(self.body)
-    }
-}
-
 impl Stack {
-    pub(super) fn new(compose: &'static [&'static str]) -> Result<Stack> {
-        let name = format!("rsl-check-{}", std::process::id());
+    /// `file` is the text of a Compose file, and `members` are all its services.
+    pub(super) fn new(
+        compose: &'static [&'static str],
+        image: &Image,
+        file: &str,
+        members: &[Member],
+    ) -> Result<Stack> {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let name = format!("rsl-check-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let stack = Stack { compose, name, directory: tempfile::tempdir()?, addresses: Mutex::default() };
         let directory = stack.directory.path();
-        let file = fs::read_to_string(deployment_file("compose.yaml"))?;
         let make_secret = file.lines().find_map(|line| line.strip_prefix("#   mkdir "));
         let make_secret = format!("mkdir {}", make_secret.context("the file makes no secret")?);
         native::run(Command::new("sh").args(["-c", &make_secret]).current_dir(directory))?;
@@ -66,15 +58,11 @@ impl Stack {
 
         // Nothing leaves the network, not even a question for the name of a stopped member. Such a network
         // publishes no ports, so the clients use the containers' addresses.
-        let service = |id| format!("  store-{id}: {{image: '{}', dns: [127.0.0.1]}}\n", stack.image());
-        let services = MEMBERS.map(service).concat();
+        let service = |id| format!("  store-{id}: {{image: '{}', dns: [127.0.0.1]}}\n", image.tag);
+        let services: String = members.iter().map(service).collect();
         let closed = format!("networks: {{default: {{internal: true}}}}\nservices:\n{services}");
         fs::write(directory.join("closed.yaml"), closed)?;
         Ok(stack)
-    }
-
-    pub(super) fn image(&self) -> String {
-        format!("http-store:{}", self.name)
     }
 
     pub(super) fn network(&self) -> String {
@@ -135,59 +123,31 @@ impl Stack {
     }
 
     pub(super) fn probe(&self, member: Member, path: &str) -> Answer {
-        answer_of(curl(TIMEOUT).arg(self.url(member, PROBE_PORT, path)))
+        http::get((self.address(member), PROBE_PORT).into(), path, TIMEOUT)
     }
 
     pub(super) fn get(&self, member: Member, path: &str) -> Answer {
-        answer_of(curl(TIMEOUT).arg(self.url(member, CLIENT_PORT, path)))
+        http::get((self.address(member), CLIENT_PORT).into(), path, TIMEOUT)
     }
 
-    /// Gives the key its own name as its value.
-    pub(super) fn put(&self, member: Member, key: &str, timeout: Duration) -> Answer {
-        let mut curl = curl(timeout + TIMEOUT);
-        curl.args(["--request", "PUT", "--data", key, "--header"]);
-        curl.arg(format!("Timeout-Ms: {}", timeout.as_millis()));
-        answer_of(curl.arg(self.url(member, CLIENT_PORT, &format!("keys/{key}"))))
+    /// Like [`get`](Self::get) for a key, when the member must answer.
+    pub(super) fn get_patiently(&self, member: Member, key: &str) -> Answer {
+        http::get((self.address(member), CLIENT_PORT).into(), &format!("keys/{key}"), super::PATIENCE)
     }
 
-    /// The answers for the keys from 0 to `last`.
-    pub(super) fn get_keys(&self, member: Member, last: usize) -> Result<Vec<Answer>> {
-        let keys = self.url(member, CLIENT_PORT, &format!("keys/[0-{last}]"));
-        Ok(output_of(curl(super::PATIENCE).arg(keys))?.lines().map(parse_answer).collect())
+    pub(super) fn put(&self, member: Member, key: &str, value: &str, timeout: Duration) -> Answer {
+        http::put((self.address(member), CLIENT_PORT).into(), &format!("keys/{key}"), value, timeout, TIMEOUT)
     }
 
-    fn url(&self, member: Member, port: u16, path: &str) -> String {
-        let address = self.addresses.lock().expect("nothing panics under this lock")[&member];
-        format!("http://{address}:{port}/{path}")
+    pub(super) fn address(&self, member: Member) -> IpAddr {
+        self.addresses.lock().expect("nothing panics under this lock")[&member]
     }
 }
 
 impl Drop for Stack {
     fn drop(&mut self) {
-        for removal in [self.compose("down --volumes --timeout 0"), docker(&["rmi", &self.image()])] {
-            if let Err(error) = removal {
-                println!("{error:#}");
-            }
+        if let Err(error) = self.compose("down --volumes --timeout 0") {
+            println!("{error:#}");
         }
     }
-}
-
-/// It prints each body with a tab and the status, which is 000 without an answer.
-fn curl(timeout: Duration) -> Command {
-    let mut curl = Command::new("curl");
-    curl.args(["--silent", "--noproxy", "*", "--write-out", "\t%{http_code}\n", "--max-time"]);
-    curl.arg(timeout.as_secs().to_string());
-    curl
-}
-
-fn answer_of(curl: &mut Command) -> Answer {
-    match output_of(curl) {
-        Ok(printed) => parse_answer(&printed),
-        Err(error) => Answer { status: None, body: format!("{error:#}") },
-    }
-}
-
-fn parse_answer(printed: &str) -> Answer {
-    let (body, status) = printed.rsplit_once('\t').unwrap_or((printed, ""));
-    Answer { status: status.parse().ok().filter(|status| *status != 0), body: body.to_owned() }
 }

@@ -1,4 +1,4 @@
-//! An archive that the `rsl` of 1.5.0 has begun, and that this one continues and restores.
+//! An archive that the previous `rsl` has begun, and that this one continues and restores.
 //!
 //! Each restore ends before a round. The restored set plays that round, and must answer as the original did.
 
@@ -58,7 +58,7 @@ fn fill(archive: &Path, files: &Path, old: &Program, new: &Program) -> Result<[C
     let addresses: Vec<_> = set.ports().iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let catch_up =
         |release: Release| output(release.tool().args(["archive", "--once"]).args(&addresses).arg(archive));
-    set.start_all(old)?;
+    set.found(old)?;
     set.play_round_and_checkpoint("at the start")?;
     catch_up(old.library)?;
     set.play_round("after the base")?;

@@ -26,7 +26,7 @@ pub(super) fn run(service: &Service, old: &Program, new: &Program) -> Result<Vec
 }
 
 fn begin(set: &mut Set<'_>, service: &Service, program: &Program) -> Result<()> {
-    set.start_all(program)?;
+    set.found(program)?;
     if service.builds != Builds::One {
         set.wait_for_version()?;
     }
@@ -49,8 +49,7 @@ fn upgrade_and_go_back(set: &mut Set<'_>, old: &Program, new: &Program, last_bui
 
 fn roll_out_next_build(set: &mut Set<'_>, program: &Program) -> Result<()> {
     set.build += 1;
-    set.roll(program, &format!("build {}", set.build))?;
-    set.wait_for_version()
+    set.roll(program, &format!("build {}", set.build))
 }
 
 /// Follows "Upgrade your service" in `docs/SERVICES.md`. The library changes during the hold, so build 1

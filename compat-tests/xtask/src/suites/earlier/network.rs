@@ -13,12 +13,10 @@ use super::member::TIMEOUT;
 use crate::base::prerequisites;
 
 /// The addresses of the three founders.
-pub(super) const HOSTS: [&str; 3] = ["192.0.2.1", "192.0.2.2", "192.0.2.3"];
+const HOSTS: [&str; 3] = ["192.0.2.1", "192.0.2.2", "192.0.2.3"];
 /// The address of members that join.
-pub(super) const SPARE_HOST: &str = "192.0.2.4";
-
-/// The variable without which this library binds none of these addresses in plain text.
-pub(super) const TRUST_NETWORK: &str = "RSL_TRUST_NETWORK";
+const SPARE_HOST: &str = "192.0.2.4";
+const LOOPBACK: &str = "127.0.0.1";
 
 /// The arguments with which `openssl req` makes a key.
 const NEW_KEY: [&str; 5] = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"];
@@ -26,8 +24,12 @@ const NEW_KEY: [&str; 5] = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-25
 /// How a set keeps strangers out.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Security {
+    /// It stays on loopback, with the defaults.
+    Loopback,
     /// It trusts its network, and takes an operator's commands at local sockets.
     Plain,
+    /// Its members and its operator share a secret.
+    Secret,
     /// As in "One certificate for each member" of `docs/ADMINISTRATION.md`.
     Tls,
 }
@@ -51,11 +53,24 @@ impl Network {
         let mut holder = Sample::start(&mut unshare)?;
         holder.line(TIMEOUT, |line| line == "up").context("this step needs a network namespace")?;
         let network = Network { security, holder, certificates: certificates.to_owned() };
-        if security == Security::Tls {
-            fs::create_dir(certificates)?;
+        fs::create_dir(certificates)?;
+        if security == Security::Secret {
+            let mut shell = Command::new("sh");
+            output(
+                shell.args(["-c", "umask 077; openssl rand -base64 32 > secret"]).current_dir(certificates),
+            )?;
+        } else if security == Security::Tls {
             network.openssl("req -x509 -subj /CN=rsl-ca -keyout ca.key -out ca.pem", &NEW_KEY)?;
         }
         Ok(network)
+    }
+
+    pub(super) fn founders_hosts(&self) -> [&'static str; 3] {
+        if self.security == Security::Loopback { [LOOPBACK; 3] } else { HOSTS }
+    }
+
+    pub(super) fn spare_host(&self) -> &'static str {
+        if self.security == Security::Loopback { LOOPBACK } else { SPARE_HOST }
     }
 
     /// The words that run a program in the namespace.
@@ -68,8 +83,8 @@ impl Network {
     /// The environment of the member with this id.
     pub(super) fn member_variables(&self, id: usize) -> Result<Vec<(OsString, OsString)>> {
         let (mut variables, more) = match self.security {
-            // Release 1.5.0 only warns of the first one, so the way back needs no other settings.
-            Security::Plain => (Vec::new(), [(TRUST_NETWORK, "on"), ("RSL_ADMIN", "socket")]),
+            Security::Loopback | Security::Secret => return self.operator_variables(),
+            Security::Plain => (Vec::new(), [("RSL_TRUST_NETWORK", "on"), ("RSL_ADMIN", "socket")]),
             Security::Tls => (
                 self.certify(&format!("member:{id}"))?,
                 [("RSL_TLS_MEMBER_NAMES", "on"), ("RSL_ADMIN", "tls")],
@@ -82,7 +97,8 @@ impl Network {
     /// The environment of `rsl`.
     pub(super) fn operator_variables(&self) -> Result<Vec<(OsString, OsString)>> {
         match self.security {
-            Security::Plain => Ok(Vec::new()),
+            Security::Loopback | Security::Plain => Ok(Vec::new()),
+            Security::Secret => Ok(vec![("RSL_SECRET_FILE".into(), self.certificates.join("secret").into())]),
             Security::Tls => self.certify("admin"),
         }
     }

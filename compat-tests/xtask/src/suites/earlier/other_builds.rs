@@ -1,6 +1,6 @@
 //! Builds a program in C, C++ or C# with the headers or the bindings of one release.
 //!
-//! Warnings are no errors here, because this library may deprecate what a sample of 1.5.0 uses.
+//! Warnings are no errors here, because this library may deprecate what an earlier sample uses.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,6 @@ impl Build<'_> {
         let program = self.output.join("program");
         let mut compiler = Command::new(language.compilers().swap_remove(0));
         compiler.arg(standard).arg("-I").arg(self.library.sources().join("include"));
-        compiler.args(self.symbol().map(|symbol| format!("-D{symbol}")));
         compiler.arg(self.source).arg("-o").arg(&program);
         compiler.arg("-L").arg(self.output).args(["-Wl,-rpath,$ORIGIN", "-lrsl", "-lpthread"]);
         self.library.link_library(self.output)?;
@@ -84,7 +83,6 @@ impl Build<'_> {
     <Nullable>enable</Nullable>
     <ImplicitUsings>enable</ImplicitUsings>
     <UseAppHost>false</UseAppHost>
-    <DefineConstants>{}</DefineConstants>
   </PropertyGroup>
   <ItemGroup>
     <Compile Include="{}/*.cs" />
@@ -92,15 +90,9 @@ impl Build<'_> {
   </ItemGroup>
 </Project>
 "#,
-            self.symbol().unwrap_or_default(),
             self.source.display(),
             self.bindings("Replicated/Library/Rsl.Replicated.csproj").display()
         )
-    }
-
-    /// With this symbol, a program takes the helpers that only 1.5.0 has.
-    fn symbol(self) -> Option<&'static str> {
-        (self.library == Release::Previous).then_some("RSL_1_5")
     }
 
     fn bindings(self, path: &str) -> PathBuf {

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result};
 use compat_support::native::{self, cargo, root};
 
 /// The commit of [`Release::Previous`].
-pub(super) const PREVIOUS_COMMIT: &str = "55da8649";
+pub(super) const PREVIOUS_COMMIT: &str = "7778644e";
 /// The name of the example that `compat-tests/earlier/rust` is.
 const RUST_SERVICES: &str = "earlier_services";
 
@@ -25,7 +25,7 @@ pub(super) enum Release {
 impl fmt::Display for Release {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Release::Previous => "1.5.0",
+            Release::Previous => "2.0.0",
             Release::Current => "current",
         })
     }
@@ -127,15 +127,13 @@ fn extract_previous() -> Result<()> {
     Ok(fs::rename(stage.path().join("sources"), sources)?)
 }
 
-/// Copies the program for 1.5.0, with the helpers of that release.
+/// Copies the program into the workspace of the previous release.
 fn copy_rust_services(copy: &Path) -> Result<()> {
     let original = root().join("compat-tests/earlier/rust");
     fs::create_dir_all(copy)?;
     for entry in fs::read_dir(&original)? {
         let name = entry?.file_name();
-        let source =
-            if name == "helpers.rs" { original.join("helpers_1_5.rs") } else { original.join(&name) };
-        write_if_changed(&copy.join(name), &fs::read_to_string(source)?)?;
+        write_if_changed(&copy.join(&name), &fs::read_to_string(original.join(&name))?)?;
     }
     Ok(())
 }

@@ -1,22 +1,36 @@
-//! Builds the Rust examples of 1.5.0 against the library of one release.
+//! Builds the Rust examples of the previous release against the library of one release.
 //!
-//! Each library gets a workspace of generated manifests, which name the unchanged sources. The workspaces
-//! have the same lock file and target directory, so they share the crates of others. Every package has a name
-//! of its own, because cargo would write programs of the same name to the same file.
+//! Each library gets a workspace of generated manifests, and the sources change only by
+//! [`CHANGELOG_STEPS`]. The workspaces have the same lock file and target directory, so they share the crates
+//! of others. Every package has a name of its own, because cargo would write programs of the same name to the
+//! same file.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use compat_support::native::{self, cargo};
 use toml::{Table, toml};
 
 use super::releases::{Release, directory, lock, write_if_changed};
+use crate::base::sources::{Source, files};
 use crate::suites::examples::joint_lock;
 
 /// The examples that are projects of their own.
 const PROJECTS: [&str; 4] = ["http-store", "job-queue", "locks", "sqlite"];
+
+/// What the changelog asks of a project before it compiles with this library: the project, a text of its
+/// `main.rs`, and the replacement. Both stores stay where they are, because the way back needs them there.
+const CHANGELOG_STEPS: [(&str, &str, &str); 3] = [
+    (
+        "job-queue",
+        r#"Queue::open(format!("queue-data/store-{id}").as_ref())?"#,
+        r#"format!("queue-data/store-{id}")"#,
+    ),
+    ("job-queue", "start_on_disk(settings, store)", "start_on_disk(settings.store(store), Queue::open)"),
+    ("sqlite", "start_on_disk(settings, database)", "start_on_disk(settings, |_| StoreResult::Ok(database))"),
+];
 
 /// Builds all examples, so that they share the library, and returns the one with this name.
 pub(super) fn build(name: &str, library: Release) -> Result<Command> {
@@ -47,10 +61,13 @@ fn write_workspace(workspace: &Path, library: Release) -> Result<()> {
         manifest(counter, &examples.join("counter.rs"), toml! { bytes = "1" }, library),
     )];
     for project in PROJECTS {
-        manifests.push((
-            package_name(project, library),
-            project_manifest(project, &examples.join(project), library)?,
-        ));
+        let (name, mut sources) = (package_name(project, library), examples.join(project));
+        if library == Release::Current && CHANGELOG_STEPS.iter().any(|step| step.0 == project) {
+            let copy = directory().join("adapted").join(project);
+            copy_and_adapt(project, &sources, &copy)?;
+            sources = copy;
+        }
+        manifests.push((name, project_manifest(project, &sources, library)?));
     }
     let mut members = Vec::new();
     for (name, manifest) in manifests {
@@ -69,6 +86,20 @@ fn write_workspace(workspace: &Path, library: Release) -> Result<()> {
     };
     fs::write(workspace.join("Cargo.toml"), manifest.to_string())?;
     Ok(fs::write(workspace.join("Cargo.lock"), lock_of_both_releases()?.to_string())?)
+}
+
+fn copy_and_adapt(project: &str, original: &Path, copy: &Path) -> Result<()> {
+    for Source { path, mut text } in files(original, &[".rs", "Cargo.toml"])? {
+        for (_, old, new) in CHANGELOG_STEPS.iter().filter(|step| step.0 == project && path == "src/main.rs")
+        {
+            ensure!(text.contains(old), "{project} lacks `{old}`");
+            text = text.replace(old, new);
+        }
+        let file = copy.join(path);
+        fs::create_dir_all(file.parent().unwrap_or(copy))?;
+        write_if_changed(&file, &text)?;
+    }
+    Ok(())
 }
 
 fn lock_of_both_releases() -> Result<Table> {

@@ -63,15 +63,17 @@ pub(super) enum Builds {
 pub(super) struct Service {
     pub(super) name: &'static str,
     code: Code,
-    /// Whether the code is that of 1.5.0, for both libraries. Otherwise it is in the working tree.
+    /// Whether both libraries get the previous release's code. Otherwise it is in the working tree.
     is_sample: bool,
     pub(super) builds: Builds,
     /// Whether it uses the callbacks, and so has the slow elections of the legacy library.
-    is_ported: bool,
+    pub(super) is_ported: bool,
     pub(super) members: usize,
     pub(super) ports: Ports,
     /// Separated by spaces. [`Service::arguments`] fills in the words in braces.
     arguments: &'static str,
+    /// The data directory of a new service, below its working directory.
+    pub(super) data: &'static str,
     pub(super) interface: Interface,
     pub(super) checkpoints: Checkpoints,
     /// The writes of a round, by its number.
@@ -154,6 +156,7 @@ const SAMPLE: Service = Service {
     members: 3,
     ports: Ports::Leased,
     arguments: "{id}",
+    data: "data",
     interface: Interface::Console,
     checkpoints: Checkpoints::ByTimer,
     writes: |_| Vec::new(),
@@ -206,7 +209,7 @@ pub(super) const SKIPPED_FIELDS: Service =
 pub(super) const CONVERSIONS: Service =
     Service { name: "Rust ledger with conversions", code: Code::OwnRust(&["converted"]), ..LEDGER };
 
-pub(super) const CSHARP_LEDGER: Service = Service {
+const CSHARP_LEDGER: Service = Service {
     name: "C# ledger",
     code: Code::Dotnet("compat-tests/earlier/csharp"),
     reads: &["show", "find early", "cache"],
@@ -237,16 +240,20 @@ pub(super) const ALL: [Service; 19] = [
     Service {
         name: "Rust locks",
         code: Code::RustExample("locks"),
+        data: "locks-data",
         ports: fixed(&[4210, 4220, 4230]),
         checkpoints: Checkpoints::Never,
         // No lock outlasts its round, because its lease could end in one run and not in the other.
         writes: |_| ["lock door anna", "lock door bob", "unlock door anna"].map(str::to_owned).into(),
         probe: Some("unlock door nobody"),
+        // A fencing number is a time.
+        comparable: |answer| answer.split("; fencing number").next().unwrap_or(answer).to_owned(),
         ..SAMPLE
     },
     Service {
         name: "Rust sqlite",
         code: Code::RustExample("sqlite"),
+        data: "sqlite-data",
         ports: fixed(&[4310, 4320, 4330]),
         checkpoints: Checkpoints::Never,
         writes: sqlite_writes,
@@ -257,6 +264,7 @@ pub(super) const ALL: [Service; 19] = [
     Service {
         name: "Rust job-queue",
         code: Code::RustExample("job-queue"),
+        data: "queue-data",
         ports: fixed(&[4410, 4420, 4430]),
         checkpoints: Checkpoints::Never,
         writes: queue_writes,

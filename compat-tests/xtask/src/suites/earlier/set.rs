@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use std::{fmt, fs, thread};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use compat_support::native;
 use compat_support::ports::{PortLease, lease, lease_exactly};
 
 use super::member::{Member, Reply, TIMEOUT};
 use super::releases::{Release, directory};
-use super::services::{Checkpoints, Ports, Service};
+use super::services::{Builds, Checkpoints, Ports, Service};
 
 /// Between two attempts of a request.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -113,6 +114,15 @@ impl<'a> Set<'a> {
         })
     }
 
+    /// Starts all members for the first time. On loopback, the previous release needs no `rsl init`.
+    pub(super) fn found(&mut self, program: &Program) -> Result<()> {
+        if program.library == Release::Current && !self.service.is_ported {
+            let directories = (0..self.service.members).map(|index| self.member_directory(index));
+            native::run(Release::Current.tool().arg("init").args(directories))?;
+        }
+        self.start_all(program)
+    }
+
     /// Kills the members that run, and starts all.
     pub(super) fn start_all(&mut self, program: &Program) -> Result<()> {
         self.members.clear();
@@ -128,9 +138,25 @@ impl<'a> Set<'a> {
             let stage = format!("{direction}, member {}", index + 1);
             self.members.remove(index).member.stop().with_context(|| stage.clone())?;
             self.start(index, program)?;
+            // The version rises at some moment after the last start. It must not do so during the round,
+            // whose answers would then differ from run to run.
+            let is_last = index + 1 == self.service.members;
+            if is_last && self.service.builds != Builds::One && self.held_version.is_none() {
+                self.finish_upgrade(program.library).with_context(|| stage.clone())?;
+                self.wait_for_version()?;
+            }
             self.play_round(&stage)?;
         }
         Ok(())
+    }
+
+    /// All members have this library. The previous release finishes an upgrade by itself.
+    fn finish_upgrade(&mut self, library: Release) -> Result<()> {
+        if library == Release::Previous {
+            return Ok(());
+        }
+        self.wait_until_level()?;
+        native::run(library.tool().arg("finish-upgrade").arg(self.member_directory(0)))
     }
 
     /// Waits until the set has the version of its build.
@@ -167,6 +193,10 @@ impl<'a> Set<'a> {
     /// The working directory of a member.
     pub(super) fn files_of(&self, index: usize) -> PathBuf {
         self.files.join((index + 1).to_string())
+    }
+
+    fn member_directory(&self, index: usize) -> PathBuf {
+        self.files_of(index).join(self.service.data).join((index + 1).to_string())
     }
 
     /// The writes of the next round go to the members in turn. Then every member answers the reads.

@@ -1,9 +1,9 @@
-//! A set on three addresses is upgraded from 1.5.0 and goes back, beside a load whose history must be
-//! linearizable.
+//! A set of three members is upgraded from the previous release and goes back, beside a load whose history
+//! must be linearizable.
 //!
-//! Its program is compiled once, with the headers of 1.5.0, and only its `librsl.so` is replaced. On each way
-//! the set meets all that passes between two releases: the copy of a state, subscriptions, changes of the
-//! members, the commands of the other release's tool, and a backup.
+//! Its program is compiled once, with the headers of that release, and only its `librsl.so` is replaced. On
+//! each way the set meets all that passes between two releases: the copy of a state, subscriptions, changes
+//! of the members, the commands of the other release's tool, and a backup.
 
 use std::ffi::OsString;
 use std::fs;
@@ -17,7 +17,7 @@ use compat_support::native::root;
 use compat_support::ports::lease;
 
 use super::archive::output;
-use super::network::{HOSTS, Network, SPARE_HOST, Security, TRUST_NETWORK};
+use super::network::{Network, Security};
 use super::other_builds::Build;
 use super::releases::Release::{self, Current, Previous};
 use super::releases::{directory, link};
@@ -67,8 +67,13 @@ pub(super) fn run(security: Security) -> Result<()> {
 impl Site<'_> {
     fn upgrade_and_go_back(&self) -> Result<()> {
         let programs = [self.install(0, Previous)?, self.install(1, Previous)?, self.install(2, Previous)?];
-        let cluster =
-            Cluster::start_at(HOSTS, programs.each_ref(), &self.files.join("set"), &SETTINGS, None)?;
+        let set = self.files.join("set");
+        // With the previous release, empty directories begin a set by themselves only on loopback.
+        for id in (0..3).filter(|_| self.network.security != Security::Loopback) {
+            self.rsl(Previous, &["init", &set.join(id.to_string()).display().to_string()])?;
+        }
+        let hosts = self.network.founders_hosts();
+        let cluster = Cluster::start_at(hosts, programs.each_ref(), &set, &SETTINGS, None)?;
         let (history, number) = (History::default(), AtomicU64::new(0));
         for (release, joining_ids) in [(Current, [3, 4]), (Previous, [5, 6])] {
             let clients = Clients::new(&cluster, LOAD, &history, &number);
@@ -108,9 +113,6 @@ impl Site<'_> {
             println!("member {id} leads, and is restarted with {release}");
             cluster.lead(id)?.end()?;
             self.give_library(id, release)?;
-            if id == 0 && release == Current && self.network.security == Security::Plain {
-                refuse_untrusted_network(cluster)?;
-            }
             clients.progress(Some(id))?;
             cluster.restart(id)?;
             clients.progress(None)?;
@@ -137,7 +139,7 @@ impl Site<'_> {
     ) -> Result<()> {
         println!("member {id} with {release} joins and leaves at a leader with {}", release.other());
         let ports = lease(1)?;
-        let address = format!("{SPARE_HOST}:{}", ports[0].first());
+        let address = format!("{}:{}", self.network.spare_host(), ports[0].first());
         let place = (id, format!("address={address}"));
         let member = Member::spawn(&self.install(id, release)?, place, &cluster.directory, &SETTINGS, None)?;
         let contact = self.contact(cluster, leader);
@@ -184,7 +186,7 @@ impl Site<'_> {
         self.rsl(release.other(), &["backup", &self.contact(cluster, 1), &backup, "--on", "1"])?;
 
         let (id, ports) = (if release == Current { 7 } else { 8 }, lease(1)?);
-        let list = format!("{id}@{SPARE_HOST}:{}", ports[0].first());
+        let list = format!("{id}@{}:{}", self.network.spare_host(), ports[0].first());
         let restored = self.files.join("restored");
         self.rsl(
             release,
@@ -200,8 +202,8 @@ impl Site<'_> {
     /// What an operator writes for MEMBER.
     fn contact(&self, cluster: &Cluster<'_>, id: usize) -> String {
         match self.network.security {
-            Security::Plain => cluster.directory_of(id).display().to_string(),
-            Security::Tls => cluster.address_of(id),
+            Security::Loopback | Security::Plain => cluster.directory_of(id).display().to_string(),
+            Security::Secret | Security::Tls => cluster.address_of(id),
         }
     }
 
@@ -212,17 +214,4 @@ impl Site<'_> {
             Command::new(&words[0]).args(&words[1..]).args(arguments).envs(self.operator_variables.clone()),
         )
     }
-}
-
-/// Without the changelog's step, member 0 must not start with this library, and must name that step.
-fn refuse_untrusted_network(cluster: &Cluster<'_>) -> Result<()> {
-    let Program { language, words, variables } = cluster.programs[0];
-    let variables = variables.iter().filter(|(name, _)| name != TRUST_NETWORK).cloned().collect();
-    let program = Program { language, words: words.clone(), variables };
-    let place = (0, format!("members={}", cluster.list()));
-    let member = Member::spawn(&program, place, &cluster.directory, &SETTINGS, None)?;
-    ensure!(member.insist("read 0").is_err(), "member 0 serves without {TRUST_NETWORK}");
-    let log = fs::read_to_string(cluster.directory.join("0.txt"))?;
-    ensure!(log.contains("trust_network"), "member 0 does not name the setting that it lacks");
-    Ok(())
 }

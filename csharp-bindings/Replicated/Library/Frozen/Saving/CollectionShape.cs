@@ -214,6 +214,7 @@ internal sealed class CollectionShape : Shape
         (Type? owner, string method) = Type.Namespace == Immutable ? (typeof(ImmutableList).Assembly.GetType($"{Immutable}.{name}"), "CreateRange")
             : Type.Namespace == typeof(FrozenSet).Namespace && Type.IsVisible ? (typeof(FrozenSet).Assembly.GetType($"{Type.Namespace}.{name}"), $"To{name}")
             : ValueList.ItemOf(Type) is not null ? (typeof(ValueList), nameof(ValueList.CreateRange))
+            : ValueMap.Is(Type) ? (typeof(ValueMap), nameof(ValueMap.CreateRange))
             : (null, "");
         Type[] wanted = comparer is null ? [Items] : method == "CreateRange" ? [comparer.PropertyType, Items] : [Items, comparer.PropertyType];
         return owner?.GetMethods().Where(one => one.Name == method && one.GetGenericArguments().Length == Type.GenericTypeArguments.Length)

@@ -138,6 +138,7 @@ internal sealed class LeafShape : Shape
         byte[] bytes => Digester.HashBytes(bytes),
         Memory<byte> bytes => Digester.HashBytes(bytes.Span),
         ReadOnlyMemory<byte> bytes => Digester.HashBytes(bytes.Span),
+        ValueBytes bytes => Digester.HashBytes(bytes.Span),
         char unit => unit == 0 ? 0 : Digester.HashText([unit]),
         int number => Digester.HashInteger(number),
         long number => Digester.HashInteger(number),

@@ -74,7 +74,7 @@ internal sealed class Loader : Walk
     {
         bool losesNull = value is null && declared.IsValueType && Nullable.GetUnderlyingType(declared) is null;
         // A JsonState takes null for such a struct, because its checkpoints may hold that.
-        return losesNull && (FillMissing is not null || ValueList.ItemOf(declared) is not null)
+        return losesNull && (FillMissing is not null || ValueList.ItemOf(declared) is not null || ValueMap.Is(declared))
             ? throw new JsonException($"The checkpoint has null for {place}. Make that {Records.TypeCheck.NameOf(declared)} nullable.")
             : value;
     }

@@ -107,9 +107,9 @@ internal abstract class Shape(Type type)
         {
             return Of(typeof(JsonNode));
         }
-        if (ValueList.ItemOf(type) is Type listed)
+        if (ValueList.ItemOf(type) is not null || ValueMap.Is(type))
         {
-            return new CollectionShape(type, listed);
+            return new CollectionShape(type, CollectionShape.ItemOf(type)!);
         }
         if (LeafShape.Fits(type))
         {

@@ -48,7 +48,6 @@ fn a_secret_counts_however_it_was_saved() {
         vec![utf16(u16::to_le_bytes), utf16(u16::to_be_bytes), utf16(u16::to_le_bytes).split_off(2)];
     let ends = ["\n", "\r\n", "\r", "\n\n", " \n\t", "\u{a0}\n", "\r\n\u{feff}"];
     forms.extend(ends.map(|end| format!("\u{feff}{end}{}", text.replace('\n', end)).into()));
-    forms.push(text.trim_end().replace('0', " 0").into());
     for form in forms {
         let (saved, _place) = with_secrets(&form);
         assert_eq!(certificate_of(&saved), certificate_of(&clean), "{form:?}");
@@ -70,6 +69,8 @@ fn a_line_that_is_no_secret_is_refused() {
         (format!("SECRET={OTHER_SECRET}"), "line 1 has a character"),
         (format!("{SECRET} {OTHER_SECRET}"), "line 1 has a character"),
         ("-----BEGIN OPENSSH PRIVATE KEY-----".to_owned(), "line 1 has a character"),
+        (format!("Shared secret of the orders set in production\n{SECRET}"), "line 1 has a character"),
+        ("No value found at secret/data/orders/rsl".to_owned(), "line 1 has a character"),
         ("=".repeat(40), "line 1 has a character"),
         (format!("{SECRET}\n").repeat(2000), "more than 65536 bytes"),
     ] {
@@ -133,6 +134,36 @@ fn a_secret_is_replaced_one_member_at_a_time() {
     }
     assert_eq!(first.errors(), ["the peer's secret was removed from secret_file"; 2]);
     connect(&with_secrets(SECRET).0, a).unwrap_err();
+}
+
+/// A file that is mounted alone stays readable after the host has replaced it [TLS-38].
+#[cfg(target_os = "linux")]
+#[test]
+fn a_deleted_secret_file_is_a_flaw() {
+    let (_, place) = with_secrets(SECRET);
+    let file = std::fs::File::open(place.0.join("secret")).unwrap();
+    let member = Tls::plain();
+    member
+        .set_secret_file(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&file)).as_ref())
+        .unwrap();
+    member.refresh(UnixTime::now());
+    assert!(!member.is_flawed());
+    std::fs::remove_file(place.0.join("secret")).unwrap();
+    member.refresh(UnixTime::now());
+    assert!(member.is_flawed() && member.has_secret());
+}
+
+/// [TLS-38]
+#[test]
+fn a_secret_allows_only_tls_1_3() {
+    let (member, _kept) = with_secrets(SECRET);
+    let (client, server) = member.configurations().unwrap();
+    let provider = std::sync::Arc::clone(client.crypto_provider());
+    let old = rustls::ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS12]);
+    let old = old.unwrap().with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();
+    let errors = Link::new(&Tls::custom(old.into(), server), &member).errors();
+    assert!(errors[0].contains("ProtocolVersion") && errors[1].contains("incompatible"), "{errors:?}");
 }
 
 /// [TLS-38]

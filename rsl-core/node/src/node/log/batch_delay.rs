@@ -151,7 +151,7 @@ impl BatchDelay {
             Command::Replicate(requests) => requests.len(),
             _ => 1,
         };
-        self.sent_count = taken.commands.iter().map(count).sum::<usize>() + taken.forwards.len();
+        self.sent_count = taken.commands.iter().map(count).sum::<usize>() + taken.writes.writes.len();
         self.sent_at = now;
         self.early_send_at = None;
 
@@ -207,18 +207,19 @@ impl BatchDelay {
     /// Estimates how many requests fill a log entry, based on the size of the requests in `taken`. A full
     /// entry is proposed without delay.
     fn requests_per_full_vote(&self, taken: &Taken) -> usize {
-        // The last batch of local requests and the forwarded ones serve as the sample.
+        // The last batch of requests and the writes serve as the sample.
+        let writes = &taken.writes.writes;
         let requests = match taken.commands.last() {
             Some(Command::Replicate(requests)) => &requests[..],
             _ => &[],
         };
-        let count = requests.len() + taken.forwards.len();
+        let count = requests.len() + writes.len();
         if count == 0 || !self.is_pipelining {
             return NO_FULL_COUNT;
         }
-        let local_bytes: usize = requests.iter().map(|request| request.payload.len()).sum();
-        let forwarded_bytes: usize = taken.forwards.iter().map(|write| write.payload.len()).sum();
-        let average_len = (local_bytes + forwarded_bytes) / count;
+        let request_bytes: usize = requests.iter().map(|request| request.payload.len()).sum();
+        let write_bytes: usize = writes.iter().map(|write| write.payload.len()).sum();
+        let average_len = (request_bytes + write_bytes) / count;
         FULL_VOTE_BYTES.div_ceil(average_len.max(1))
     }
 

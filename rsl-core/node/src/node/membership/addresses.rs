@@ -43,14 +43,17 @@ pub(crate) fn is_same_entry(one: &Node, other: &Node) -> bool {
 }
 
 /// Fills in the IP address or the host name that `given` omits, if the rest agrees with its entry in
-/// `members`.
+/// `members`. A witness stays one without its mark.
 pub(crate) fn completed(members: &MemberSet, given: &Node) -> Node {
     let Some(known) = members.get(given.id) else { return given.clone() };
     let name = given.host().to_ascii_lowercase();
     // The key is the IP address if there is one. A name that merely spells that address is no name.
     let has_name_and_ip = !name.is_empty() && name != host_key(given);
     let is_renamed = has_name_and_ip && !name.eq_ignore_ascii_case(known.host());
-    if stays_reachable(given, known) && !is_renamed { known.voting(given.is_voting()) } else { given.clone() }
+    let given = &if known.is_witness() { given.as_witness() } else { given.clone() };
+    let is_same_member =
+        stays_reachable(given, known) && !is_renamed && given.is_witness() == known.is_witness();
+    if is_same_member { known.voting(given.is_voting()) } else { given.clone() }
 }
 
 /// The addresses of host names. A name is missing if its look-up has not ended in time.

@@ -80,7 +80,7 @@ impl Attempts {
     pub(super) fn order_handover(&mut self, cx: &mut Context, now: Instant, successor: MemberId) {
         RareBranch::LeftForWish.reached();
         self.running = Some(Attempt { successor, ordered_at: now });
-        cx.events.push(Event::HandOver(successor));
+        cx.events.push(Event::LeaveTo(successor));
         cx.wants_links = true;
     }
 

@@ -119,7 +119,8 @@ impl Lists {
             Edit::Move(node) => {
                 let index = self.index_of(node.id)?;
                 let old = &wanted.nodes[index];
-                members.nodes[index] = Node { app_port: old.app_port, ..node.voting(old.is_voting()) };
+                let moved = if old.is_witness() { node.as_witness() } else { node.clone() };
+                members.nodes[index] = Node { app_port: old.app_port, ..moved.voting(old.is_voting()) };
             }
             Edit::Remove(id) if present.contains(*id) || wanted.contains(*id) => {
                 members.nodes.retain(|node| node.id != *id)
@@ -131,6 +132,8 @@ impl Lists {
         if !matches!(edit, Edit::Set(_)) {
             self.check_replacements(&members)?;
         }
+        check_roles(present, &members).map_err(EditError::Invalid)?;
+        members.verify_witnesses().map_err(|error| EditError::Invalid(error.to_string()))?;
         Ok(members)
     }
 
@@ -181,6 +184,20 @@ impl Lists {
 
 pub(super) fn votes(members: &MemberSet, id: MemberId) -> bool {
     members.get(id).is_some_and(Node::is_voting)
+}
+
+/// Refuses to turn a member into a witness, or the reverse. The set would count on a process that stops at
+/// that change [V7-72].
+pub(super) fn check_roles(present: &MemberSet, wanted: &MemberSet) -> Result<(), String> {
+    let changes_role =
+        |new: &&Node| present.get(new.id).is_some_and(|old| old.is_witness() != new.is_witness());
+    match wanted.nodes.iter().find(changes_role) {
+        Some(Node { id, .. }) => Err(format!(
+            "member {id} cannot change between a witness and a member that runs the service: replace it by a \
+             member with another id"
+        )),
+        None => Ok(()),
+    }
 }
 
 fn id_list(nodes: &[Node]) -> String {

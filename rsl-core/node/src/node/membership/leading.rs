@@ -19,10 +19,7 @@ use crate::engine::{Command, Engine, Event, Role};
 use crate::node::context::Context;
 use crate::shared::Cookie;
 use crate::types::{Decree, Instant, MemberId, MemberSet, Node, RareBranch};
-use crate::wire::{Announcement, Obstacle, WishOffer};
-
-/// The feature bit of the releases that support non-voting members.
-const NON_VOTING_FEATURE: u64 = Announcement::OPERATIONS;
+use crate::wire::{Obstacle, Release, WishOffer};
 
 /// The sequence number of the last `MemberNote` received from each member.
 type NoteNumbers = Vec<(MemberId, u64)>;
@@ -210,8 +207,8 @@ impl Leading {
             is_unforced_list: is_whole_list && !is_forced,
             follows: &|member| change.follows(cx, member),
             is_ready: &|member| poll.is_ready(member),
-            lacks_non_voting: &|member| change.lacks_non_voting(member),
-            takes_wishes: &|member| change.has_feature(member, Announcement::WISHES) == Some(true),
+            lacks_non_voting: &|member| change.is_legacy(member) == Some(true),
+            takes_wishes: &|member| change.is_legacy(member) == Some(false),
         };
         let step = next_step(lists, wanted, &facts);
         if let Step::Change(nodes) = &step {
@@ -284,8 +281,8 @@ impl Leading {
     /// to. So it first gives D a vote, and takes that vote back if D does not take over.
     fn early_voter(&self, change: &PendingChange<'_>) -> Option<MemberId> {
         let lists = change.poll.lists;
-        // While a member's release lacks non-voting members, no voter can be made non-voting again.
-        if lists.present.nodes.iter().any(|node| change.lacks_non_voting(node.id)) {
+        // While a member runs the legacy library, no voter can be made non-voting again.
+        if lists.present.nodes.iter().any(|node| change.is_legacy(node.id) == Some(true)) {
             return None;
         }
         if let Some(UnrecordedVoter { member, configuration }) = self.unrecorded_voter
@@ -375,20 +372,21 @@ struct PendingChange<'a> {
 }
 
 impl PendingChange<'_> {
-    /// Whether a member has this feature, if that is known. Only the offer has the features of a newcomer.
-    fn has_feature(&self, member: MemberId, feature: u64) -> Option<bool> {
+    /// A member's release, if that is known. Only the offer has the features of a newcomer.
+    fn release_of(&self, member: MemberId) -> Option<Release> {
         let Poll { lists, peers, .. } = *self.poll;
         if lists.present.contains(member)
-            && let Some(has_it) = peers.has_feature(member, feature)
+            && let Some(release) = peers.release_of(member)
         {
-            return Some(has_it);
+            return Some(release);
         }
         let (_, features) = self.offer?.newcomers.iter().find(|(id, _)| *id == member)?;
-        Some(features & feature != 0)
+        Some(Release::of(*features))
     }
 
-    fn lacks_non_voting(&self, member: MemberId) -> bool {
-        self.has_feature(member, NON_VOTING_FEATURE) == Some(false)
+    /// Whether a member runs the legacy library, if that is known.
+    fn is_legacy(&self, member: MemberId) -> Option<bool> {
+        Some(self.release_of(member)? == Release::Legacy)
     }
 
     /// See [`Facts::follows`]. A forced change assumes that all present voters follow.
@@ -417,7 +415,7 @@ impl PendingChange<'_> {
         if is_exempt || !needs_known_releases(lists, next, self.wanted, peers.identity.is_provisional()) {
             return Vec::new();
         }
-        let is_unknown = |member: &MemberId| self.has_feature(*member, NON_VOTING_FEATURE).is_none();
+        let is_unknown = |member: &MemberId| self.release_of(*member).is_none();
         next.iter().map(|node| node.id).filter(is_unknown).collect()
     }
 
@@ -439,7 +437,7 @@ impl PendingChange<'_> {
             // If a member's release is not known now, an existing record proves that it was checked.
             let is_listed = lists.present.contains(node.id) || lists.wanted.contains(node.id);
             let was_checked_before = lists.has_wish && is_listed;
-            self.has_feature(node.id, Announcement::WISHES).unwrap_or(was_checked_before)
+            self.is_legacy(node.id).map_or(was_checked_before, |is_legacy| !is_legacy)
         })
     }
 }

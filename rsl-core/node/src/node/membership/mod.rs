@@ -8,7 +8,7 @@
 //! 3. The primary commits the list with its first change, before it waits for anything. Each later primary
 //!    continues from that record.
 //!
-//! If a member's release knows no wishes, nothing is recorded, and the member with the caller keeps offering
+//! If a member runs the legacy library, nothing is recorded, and the member with the caller keeps offering
 //! the list.
 //!
 //! The work is done in *polls*. In each poll, a member sends the others a `MemberNote` (a *note*) with its
@@ -52,7 +52,7 @@ use super::peers::Peers;
 use crate::engine::{Command, Destination, Event, Role, Status};
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, Node};
 use crate::wire::admin::Wanted;
-use crate::wire::{Announcement, Echo, Header, MemberNote, Named, Obstacle, WishOffer};
+use crate::wire::{Echo, Header, MemberNote, Named, Obstacle, Release, WishOffer};
 
 /// The time between two polls while a change of the members is unfinished.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
@@ -116,7 +116,7 @@ impl Poll<'_> {
     fn obstacle(&self) -> Obstacle {
         match (self.primary_note(), self.status.current_primary) {
             (Some(note), _) => note.obstacle.clone().unwrap_or(Obstacle::Changing),
-            (None, Some(primary)) if self.peers.has_feature(primary, Announcement::WISHES) == Some(false) => {
+            (None, Some(primary)) if self.peers.release_of(primary) == Some(Release::Legacy) => {
                 Obstacle::LegacyPrimary(primary)
             }
             (None, _) => Obstacle::NoPrimary,
@@ -127,7 +127,7 @@ impl Poll<'_> {
     /// nothing is known against it.
     fn is_ready(&self, member: MemberId) -> bool {
         let Poll { now, lists, notes, peers, .. } = *self;
-        let is_legacy = peers.has_feature(member, Announcement::WISHES) == Some(false);
+        let is_legacy = peers.release_of(member) == Some(Release::Legacy);
         is_legacy || notes.of(now, member, lists.number).is_some_and(|note| note.is_ready)
     }
 
@@ -135,7 +135,9 @@ impl Poll<'_> {
     fn send_note(&self, cx: &Context, note: &MemberNote, actions: &mut Vec<Action>) {
         let header = self.peers.identity.header(&cx.core);
         for peer in self.lists.present.nodes.iter().map(|node| node.id) {
-            if peer != self.own && self.peers.has_feature(peer, Announcement::WISHES) == Some(true) {
+            if peer != self.own
+                && self.peers.release_of(peer).is_some_and(|release| release != Release::Legacy)
+            {
                 let message = Named::MemberNote(header, note.clone());
                 actions.push(Action::Send(Destination::Peer(peer), message.into()));
             }

@@ -78,8 +78,7 @@ impl Notes {
         (received.is_fresh(now) && received.note.configuration == number).then_some(&received.note)
     }
 
-    /// The sequence number of each member's last `MemberNote`, unless that message has expired. The number is
-    /// 0 if the member's release sends none.
+    /// The sequence number of each member's last `MemberNote`, unless that message has expired.
     ///
     /// A message counts only if it was sent and received in the current configuration. An earlier message may
     /// have used an address that has since changed, so it does not show that the two members still reach each
@@ -89,7 +88,7 @@ impl Notes {
             .iter()
             .filter(|(_, received)| received.at > self.entered_at)
             .filter_map(|(member, _)| Some((*member, self.of(now, *member, self.configuration)?)))
-            .map(|(member, note)| (member, note.echo.as_ref().map_or(0, |echo| echo.round)))
+            .filter_map(|(member, note)| Some((member, note.echo.as_ref()?.round)))
             .collect()
     }
 

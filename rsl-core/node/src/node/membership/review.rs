@@ -11,12 +11,13 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
 use super::Term;
 use super::addresses::{HostNames, is_move, is_same_place, stays_reachable};
-use super::judge::votes;
+use super::judge::{check_roles, votes};
 use crate::engine::{Absence, Probe, Status};
 use crate::node::legacy_limits::{LEGACY_FEATURES, Obstacle, Transition, Usage};
 use crate::node::peers::is_too_old;
@@ -67,12 +68,15 @@ pub enum ChangeRefused {
     /// A member runs the legacy library, which lacks a feature that the set uses.
     #[error("member {0} runs the legacy library, which does not know {1}: swap it to this release first")]
     LegacyMember(MemberId, &'static str),
-    /// A new member runs a release of this library before 1.5.0.
-    #[error("member {0} runs a release that is too old for this set: start it with 1.5.0 or a later one")]
+    /// A member runs an earlier release of this library, which lacks a feature that the set uses.
+    #[error("member {0} runs an earlier release, which does not know {1}: upgrade it to this release first")]
+    EarlierRelease(MemberId, &'static str),
+    /// A new member runs a release of this library that cannot share a set with this one.
+    #[error("member {0} runs a release that is too old for this set: start it with this release")]
     TooOld(MemberId),
     /// A member has never answered, so its release is unknown. It may lack a feature that the change needs.
     #[error(
-        "member {0} does not answer: start or remove it first, because it may not know non-voting members or IPv6 addresses"
+        "member {0} does not answer: start or remove it first, because it may not know non-voting members, IPv6 addresses or witnesses"
     )]
     UnknownRelease(MemberId),
     /// A new member has an IPv6 address while the primary uses only IPv4, or the reverse.
@@ -193,14 +197,18 @@ impl Change {
         usage.at_ipv6(self.wanted()).iter().any(|member| !before.contains(member))
     }
 
-    /// The members to ask for their status before a wish. An IPv6 address concerns the present members too,
-    /// and a secondary may not know which library they run.
+    fn adds_first_witness(&self) -> bool {
+        self.wanted().has_witness() && !self.present.has_witness()
+    }
+
+    /// The members to ask for their status before a wish. An IPv6 address or a witness concerns the present
+    /// members too, and a secondary may not know which library they run.
     #[must_use]
     pub fn to_ask_for_wish(&self, state: &NodeState) -> Vec<&Node> {
         let mut asked: Vec<&Node> = self.members.nodes.iter().collect();
         // The legacy library cannot reach IPv6 addresses, but neither can it be in a set that pipelines.
         let may_have_legacy_member = || !state.progress.is_pipelining();
-        if self.adds_ipv6() && may_have_legacy_member() {
+        if (self.adds_ipv6() && may_have_legacy_member()) || self.adds_first_witness() {
             asked.extend(self.present.nodes.iter().filter(|node| !self.members.contains(node.id)));
         }
         asked
@@ -268,7 +276,8 @@ impl Change {
     /// primary's id, and `connected` returns the members to which it has a connection.
     pub fn to_ask(&self, own: MemberId, connected: impl FnOnce() -> Vec<MemberId>) -> Vec<&Node> {
         // Even a forced change is refused if a member's release lacks a feature, so that must be known.
-        let uses_new_feature = || has_non_voting(&self.members) || self.adds_ipv6();
+        let uses_new_feature =
+            || has_non_voting(&self.members) || self.adds_ipv6() || self.adds_first_witness();
         let asks_all = !self.is_forced() || uses_new_feature();
         let adds_members = self.added().next().is_some();
         if !asks_all && !adds_members {
@@ -423,9 +432,15 @@ impl Change {
             }
         }
 
+        check_roles(&self.present, self.wanted()).map_err(ChangeRefused::Edit)?;
+        state
+            .check_witnesses(MemberId::EMPTY, self.wanted())
+            .map_err(|why| ChangeRefused::Edit(why.to_owned()))?;
+
         let usage = Usage {
             is_pipelining: state.progress.has_pipelined(),
             stores_state: state.stored.is_on(),
+            compresses: state.service.set_compresses.load(Ordering::Relaxed),
             ipv6_names: &self.names.only_ipv6(),
         };
         let remembered = state.features.lock().clone();
@@ -445,7 +460,11 @@ impl Change {
         let during_change = &self.members_during_change();
         let transition = Transition { present: &self.present, during_change, wanted: self.wanted() };
         if let Some(conflict) = usage.refusal(transition, lacks) {
-            return Err(ChangeRefused::LegacyMember(conflict.member, conflict.obstacle.name()));
+            let (member, feature) = (conflict.member, conflict.obstacle.name());
+            return Err(match last_announced(member) {
+                Some(LEGACY_FEATURES) => ChangeRefused::LegacyMember(member, feature),
+                _ => ChangeRefused::EarlierRelease(member, feature),
+            });
         }
 
         // A member that has never answered may run the legacy library, which lacks IPv6. That matters only if
@@ -453,7 +472,7 @@ impl Change {
         let is_unheard = |node: &&Node| self.present.contains(node.id) && last_announced(node.id).is_none();
         let begins_to_exclude_legacy = || self.adds_ipv6() && usage.feature_uses(&self.present).is_empty();
         if !self.is_forced()
-            && begins_to_exclude_legacy()
+            && (begins_to_exclude_legacy() || self.adds_first_witness())
             && let Some(node) = during_change.nodes.iter().find(is_unheard)
         {
             return Err(ChangeRefused::UnknownRelease(node.id));

@@ -42,7 +42,7 @@ pub(super) struct Facts<'a> {
     pub(super) follows: &'a dyn Fn(MemberId) -> bool,
     /// Returns whether a member is able to vote, and has applied nearly all of the log.
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
-    /// Returns whether a member is known to run a release that does not support non-voting members.
+    /// Returns whether a member is known to run the legacy library, which lacks non-voting members.
     pub(super) lacks_non_voting: &'a dyn Fn(MemberId) -> bool,
     /// Returns whether a member would continue the pending change if it became primary.
     pub(super) takes_wishes: &'a dyn Fn(MemberId) -> bool,
@@ -169,7 +169,7 @@ fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
     last_step
 }
 
-/// Whether the change needs non-voting members in a way that some member's release does not support.
+/// Whether the change needs non-voting members in a way that a legacy member does not support.
 fn conflicts_with_legacy(
     present: &MemberSet,
     next: &MemberSet,
@@ -222,9 +222,8 @@ fn with_joiners(Lists { present, before, .. }: &Lists, wanted: &MemberSet) -> Me
 
 /// The members that have to catch up before the last step makes them voters.
 fn lagging_new_voters(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>) -> Vec<MemberId> {
-    // If some member's release does not support non-voting members, new members vote at once and cannot be
-    // told apart from existing voters. A request that replaces the whole member list then waits for all
-    // voters to catch up.
+    // Beside a legacy member, new members vote at once and cannot be told apart from existing voters. A
+    // request that replaces the whole member list then waits for all voters to catch up.
     let any_may_be_new =
         facts.is_unforced_list && present.nodes.iter().any(|node| (facts.lacks_non_voting)(node.id));
     let is_new_voter = |node: &Node| node.is_voting() && (any_may_be_new || !votes(present, node.id));
@@ -234,11 +233,11 @@ fn lagging_new_voters(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>
 }
 
 /// The next step of a primary that must hand over. It tries the wanted voters in turn. Returns `None` if the
-/// successor runs a release that could not finish the change, so that this primary finishes it.
+/// successor runs the legacy library, which could not finish the change. This primary then finishes it.
 fn step_to_successor(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>) -> Option<Step> {
     // A primary that has the early vote itself gives no second one, and returns the leadership instead.
     let voters = if facts.early_voter.is_some() { present } else { wanted };
-    let others = ids_where(voters, |node| node.is_voting() && node.id != facts.primary);
+    let others = ids_where(voters, |node| node.is_voting() && !node.is_witness() && node.id != facts.primary);
     // A tie goes to the next member of the list, from a starting point that varies.
     let place_in_turn = |member: MemberId| {
         let start = if votes(present, member) { facts.lot } else { u64::from(facts.turn) };

@@ -14,7 +14,7 @@ use crate::types::{
     Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion,
 };
 use crate::wire::admin::{Edit, MAX_LISTED};
-use crate::wire::{Announcement, Header, LogRange, MemberNote, Obstacle, StatusResponse};
+use crate::wire::{Announcement, Echo, Header, LogRange, MemberNote, Obstacle, StatusResponse};
 
 /// "4" is member 4, "4n" has no vote, "4a" has an application port, and "4m" is at another address. "4h" has
 /// a host name too, and "4hu" has only that name.
@@ -346,6 +346,7 @@ fn a_note_from_before_a_move_shows_no_connection() {
     let note = |number| {
         let mut note = MemberNote::default();
         note.configuration = number;
+        note.echo = Some(Echo::default());
         note
     };
     let moved = node("1").id;

@@ -1,4 +1,4 @@
-//! The one list of features that the legacy library lacks.
+//! The one list of features that the legacy library or an earlier release lacks.
 //!
 //! A member is *stranded* if its library lacks a feature that the set uses. An example is a legacy member in
 //! a set with IPv6 addresses. A membership change that would strand a member is refused. When a set is first
@@ -13,7 +13,7 @@ use crate::engine::Role;
 use crate::node::context::{Context, Turn};
 use crate::node::right_to_vote::IdentityState;
 use crate::types::{Decree, Instant, MemberId, MemberSet};
-use crate::wire::Announcement;
+use crate::wire::Release;
 
 /// The founding of a set counts as in progress for this long after the first election, because protocol
 /// version 7 starts only a few entries later.
@@ -22,13 +22,15 @@ const FOUNDING_PERIOD: Duration = Duration::from_secs(10);
 /// The feature bits of the legacy library, which announces nothing.
 pub(crate) const LEGACY_FEATURES: u64 = 0;
 
-/// A feature that a set can use from its founding, and that the legacy library lacks.
+/// A feature that a set can use from its founding, and that an older library lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Obstacle {
     Pipelining,
     NonVotingMembers,
     Ipv6,
     StateOnDisk,
+    Witnesses,
+    Compression,
 }
 
 impl Obstacle {
@@ -39,17 +41,18 @@ impl Obstacle {
             Obstacle::NonVotingMembers => "non-voting members",
             Obstacle::Ipv6 => "IPv6 addresses",
             Obstacle::StateOnDisk => "a state on disk",
+            Obstacle::Witnesses => "witnesses",
+            Obstacle::Compression => "compressed checkpoints",
         }
     }
 
     /// Whether a member that announces `features` is unable to follow a set that uses this feature.
     pub(crate) const fn is_missing_from(self, features: u64) -> bool {
         match self {
-            Obstacle::Pipelining => features & Announcement::LINKS == 0,
-            Obstacle::NonVotingMembers => features & Announcement::OPERATIONS == 0,
-            // These features have no bit in the announcement, so only the legacy library, which announces
-            // nothing, is known to lack them.
-            Obstacle::Ipv6 | Obstacle::StateOnDisk => features == LEGACY_FEATURES,
+            Obstacle::Pipelining | Obstacle::NonVotingMembers | Obstacle::Ipv6 | Obstacle::StateOnDisk => {
+                matches!(Release::of(features), Release::Legacy)
+            }
+            Obstacle::Witnesses | Obstacle::Compression => !Release::of(features).knows_sites(),
         }
     }
 }
@@ -65,6 +68,8 @@ impl fmt::Display for Obstacle {
             }
             Obstacle::Ipv6 => "cannot reach members at IPv6 addresses",
             Obstacle::StateOnDisk => "cannot copy a state on disk",
+            Obstacle::Witnesses => "cannot reach a witness, and takes it for a member with a state",
+            Obstacle::Compression => "cannot load a compressed checkpoint",
         })
     }
 }
@@ -74,6 +79,7 @@ impl fmt::Display for Obstacle {
 pub(crate) struct Usage<'a> {
     pub(crate) is_pipelining: bool,
     pub(crate) stores_state: bool,
+    pub(crate) compresses: bool,
     /// The host names that are known to have only IPv6 addresses.
     pub(crate) ipv6_names: &'a [Vec<u8>],
 }
@@ -129,6 +135,12 @@ impl Usage<'_> {
         if self.stores_state {
             uses.push(FeatureUse { obstacle: Obstacle::StateOnDisk, used_by: None });
         }
+        for node in members.nodes.iter().filter(|node| node.is_witness()) {
+            uses.push(FeatureUse { obstacle: Obstacle::Witnesses, used_by: Some(node.id) });
+        }
+        if self.compresses {
+            uses.push(FeatureUse { obstacle: Obstacle::Compression, used_by: None });
+        }
         uses
     }
 
@@ -161,6 +173,7 @@ impl Usage<'_> {
                 // A member that counts non-voting members as voters could form a second majority. So even an
                 // existing conflict is tolerated only in a change that resolves a conflict.
                 Obstacle::NonVotingMembers => exists_already && resolves_some_conflict,
+                Obstacle::Witnesses | Obstacle::Compression => exists_already,
                 // These conflicts only keep one member from working. A new one is tolerated if it is a
                 // temporary effect of a repair.
                 Obstacle::Pipelining | Obstacle::Ipv6 | Obstacle::StateOnDisk => {
@@ -234,7 +247,7 @@ impl Founding {
             if is_too_old(features) {
                 cx.reports.tell_too_old(now, member);
             } else if let Some(obstacles) = Founding::obstacles_for(cx, features) {
-                cx.reports.tell_stranded(now, member, &obstacles);
+                cx.reports.tell_stranded(now, member, Release::of(features), &obstacles);
             }
         }
     }
@@ -246,7 +259,7 @@ impl Founding {
         let usage = Usage {
             is_pipelining: cx.core.is_pipelining(),
             stores_state: cx.state.stored.is_on(),
-            ipv6_names: &[],
+            ..Usage::default()
         };
         let used = usage.feature_uses(&members).into_iter().map(|used| used.obstacle);
         let missing = used.filter(|obstacle| obstacle.is_missing_from(features));
@@ -261,13 +274,14 @@ mod tests {
     use super::*;
     use crate::types::Node;
 
-    /// "a" runs this library, and "A" the legacy one. "a-" has no vote, "a6" has an IPv6 address, and
-    /// "a?" has the host name "six".
+    /// "a" runs this library, and "A" the legacy one. "a-" has no vote, "a6" has an IPv6 address,
+    /// "a?" has the host name "six", and "a!" is a witness.
     fn set(text: &str) -> MemberSet {
         let node = |word: &str| {
             let host = match word.as_bytes().get(1) {
                 Some(b'6') => "fd00::1",
                 Some(b'?') => "six",
+                Some(b'!') => "four#witness",
                 _ => "four",
             };
             let id = word[..1].parse().unwrap();
@@ -288,13 +302,11 @@ mod tests {
 
     #[test]
     fn an_obstacle_hinders_only_who_lacks_it() {
-        let all =
-            Usage { is_pipelining: true, stores_state: true, ipv6_names: &[] }.feature_uses(&set("a6 b-"));
+        let all = Usage { is_pipelining: true, stores_state: true, compresses: true, ipv6_names: &[] }
+            .feature_uses(&set("a6 b- c!"));
         let hindering = |features| all.iter().filter(|used| used.obstacle.is_missing_from(features)).count();
-        assert_eq!(
-            [0, Announcement::LINKS, Announcement::LINKS | Announcement::OPERATIONS].map(hindering),
-            [4, 1, 0]
-        );
+        // The legacy library, 2.0.0 and 3.0.0.
+        assert_eq!([LEGACY_FEATURES, 0x1F9, 0x739].map(hindering), [6, 2, 0]);
     }
 
     /// [V7-56]
@@ -318,6 +330,10 @@ mod tests {
         assert_eq!(refusal(Usage { is_pipelining: true, ..usage }, "a > a B"), Some(Obstacle::Pipelining));
         assert_eq!(refusal(Usage { stores_state: true, ..usage }, "a > a B"), Some(Obstacle::StateOnDisk));
         assert_eq!(refusal(usage, "a > a B"), None);
+        for change in ["a B > a B c!", "a b c! > a b c! D", "a b c! > a b c! D > a c! D"] {
+            assert_eq!(refusal(usage, change), Some(Obstacle::Witnesses), "{change}");
+        }
+        assert_eq!(refusal(Usage { compresses: true, ..usage }, "a > a B"), Some(Obstacle::Compression));
     }
 
     /// [V7-56]

@@ -61,8 +61,9 @@ struct Link {
 }
 
 impl Link {
-    fn has_receipts(&self) -> bool {
-        self.announcement.is_some_and(|peer| peer.features & Announcement::RECEIPTS != 0)
+    /// The legacy library, which announces nothing, knows no receipts.
+    const fn has_receipts(&self) -> bool {
+        self.announcement.is_some()
     }
 
     fn deadline(&self) -> Option<Instant> {
@@ -360,6 +361,8 @@ const fn is_question(kind: Kind) -> bool {
             | Kind::ServiceAnswer
             | Kind::ForwardsEnded
             | Kind::Successor
+            | Kind::Ping
+            | Kind::Pong
     )
 }
 

@@ -1,11 +1,13 @@
-//! The other members: the connections to them, what legacy ones cannot do, and which of them may be the
-//! source of a copy.
+//! The other members: the connections to them, their settings, what older ones cannot do, and which of them
+//! may be the source of a copy.
 
+mod announced;
 pub(crate) mod legacy_limits;
 mod links;
 mod pipelining;
 mod sources;
 
+pub(super) use self::announced::AnnouncedSettings;
 pub(super) use self::legacy_limits::Founding;
 pub(super) use self::links::{Links, probe};
 pub(super) use self::pipelining::PipeliningSwitch;
@@ -13,10 +15,10 @@ pub(super) use self::sources::Inviters;
 pub use self::sources::{Offer, Sources};
 use super::right_to_vote::{IdentityState, Summaries};
 use crate::types::MemberId;
-use crate::wire::Announcement;
+use crate::wire::{Announcement, Release};
 
 /// Whether these announced features show a release of this library that may not share a set with this one.
-/// The oldest that may is 1.5.0, but 1.3.0 and 1.4.0 announce the same bits, so they go unnoticed [V7-56].
+/// The oldest that may is 2.0.0, but 1.3.0 to 1.5.0 announce the same bits, so they go unnoticed [V7-56].
 pub(crate) const fn is_too_old(features: u64) -> bool {
     features != legacy_limits::LEGACY_FEATURES && features & Announcement::REQUEST_HASHES == 0
 }
@@ -30,8 +32,8 @@ pub(crate) struct Peers<'a> {
 }
 
 impl Peers<'_> {
-    /// Whether a member has this feature. `None` if this replica has never heard from the member.
-    pub(crate) fn has_feature(self, member: MemberId, feature: u64) -> Option<bool> {
-        Some(self.identity.features_of(member)? & feature != 0)
+    /// The release that a member has announced last. `None` if this replica has never heard from the member.
+    pub(crate) fn release_of(self, member: MemberId) -> Option<Release> {
+        self.identity.features_of(member).map(Release::of)
     }
 }

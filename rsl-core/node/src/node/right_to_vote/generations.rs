@@ -286,8 +286,8 @@ impl Generations {
         }
     }
 
-    /// Forgets the directory generation of a member that runs the legacy library or an early release. Those
-    /// libraries do not update the generation.
+    /// Forgets the directory generation of a member that runs the legacy library, which does not update
+    /// the generation.
     pub(crate) fn forget(&mut self, member: MemberId) {
         self.needs_write |= self.reports.remove(&member).is_some();
     }

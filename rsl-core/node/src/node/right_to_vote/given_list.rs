@@ -3,7 +3,7 @@
 //! Suppose that a set has grown from member A to A, B and C, but A's settings still list only A. That is
 //! harmless while A's directory holds the later configuration. After losing its disk, however, A would ask
 //! only the listed members whether the set exists, and would start (*found*) a second, empty set [V7-54].
-//! A member that needs the mark of `rsl init` would not, and so gets no warning.
+//! A new service needs the mark of `rsl init` for that, and so gets no warning.
 
 use crate::node::context::Context;
 use crate::types::{Instant, MemberId, MemberSet};
@@ -35,7 +35,7 @@ pub fn could_found_second_set(
 pub(in crate::node) fn check_given_list(cx: &mut Context, now: Instant) {
     let settings = &cx.settings.engine;
     if let Some(list) = &cx.files.given_members
-        && !settings.needs_mark(list)
+        && !settings.is_new_service
         && could_found_second_set(settings.member, list, &cx.members, settings.waits_for_all_founders)
     {
         cx.reports.tell_outdated_list(now);

@@ -123,11 +123,9 @@ impl IdentityState {
         let mut announcement =
             Announcement::new(incarnation, file.directory, file.ip, file.rsl_port, file.learn_port);
         announcement.claim = file.claim;
-        announcement.features |= Announcement::RECEIPTS
-            | Announcement::WISHES
-            | Announcement::KEYS
-            | Announcement::NAMED_POSITIONS
-            | Announcement::REQUEST_HASHES;
+        if settings.engine.is_witness {
+            announcement.features |= Announcement::WITNESS;
+        }
         announcement.max_vote_len =
             u32::try_from(settings.engine.max_vote_len).ok().and_then(NonZeroU32::new);
 

@@ -247,6 +247,7 @@ impl Member {
         match message {
             Named::Summary(_, summary) if is_member => {
                 self.links.note_process(member, summary.incarnation);
+                self.announced.take(member, &summary);
                 self.summaries.take(cx, member, summary)
             }
             Named::MemberNote(_, note) if is_member => self.wishes.take_note(now, member, note),

@@ -14,7 +14,7 @@ use crate::engine::{Destination, Engine, Event, Role};
 use crate::format::Subject;
 use crate::node::Action;
 use crate::node::context::{Context, Turn};
-use crate::node::peers::{Links, probe};
+use crate::node::peers::{AnnouncedSettings, Links, probe};
 use crate::state_check::{Decrees, Difference, Differences, Finding, cause_to_stop};
 use crate::types::{Decree, Instant, MemberId, MemberSet, RareBranch};
 use crate::wire::{Named, Summary};
@@ -81,7 +81,13 @@ impl Summaries {
     /// Describes how this replica has diverged from other members. `None` if it has not, or a majority agrees
     /// with this replica [V7-47].
     pub(crate) fn difference(&self) -> Option<String> {
-        self.findings.iter().find(|finding| finding.is_unready()).map(ToString::to_string)
+        self.findings.iter().find(|finding| finding.is_unready()).map(Finding::public_text)
+    }
+
+    /// Like [`difference`](Self::difference), without the answers and states that no majority can judge.
+    pub(crate) fn difference_beyond_tie(&self) -> Option<String> {
+        let counts = |finding: &&Finding| finding.is_unready() && !finding.is_tie();
+        self.findings.iter().find(counts).map(Finding::public_text)
     }
 
     /// Whether the divergence that [`difference`](Self::difference) describes is in the committed requests.
@@ -110,7 +116,8 @@ impl Summaries {
         } else {
             self.sound.remove(&member);
         }
-        if summary.wants_checkpoint > Decree::ZERO && cx.core.role() == Role::Secondary {
+        let can_save = cx.core.role() == Role::Secondary && !cx.settings.engine.is_witness;
+        if summary.wants_checkpoint > Decree::ZERO && can_save {
             cx.events.push(Event::SaveCheckpoint(summary.wants_checkpoint));
         }
     }
@@ -148,7 +155,7 @@ impl Summaries {
                 actions.push(probe(&cx.core, link.member));
             }
 
-            // Skip a peer that has not answered yet, or whose release knows no summaries.
+            // Skip a peer that has not answered yet, or that runs the legacy library.
             let Some(incarnation) = links.summarized_process(link.member) else {
                 continue;
             };
@@ -183,6 +190,7 @@ impl Summaries {
             }
             summary.wants_checkpoint = wants_checkpoint.unwrap_or_default();
             summary.client_address = cx.settings.client_address.clone().filter(|address| !address.is_empty());
+            AnnouncedSettings::put(cx, &mut summary);
             self.sent.insert(link.member, Sent { incarnation, position, at: now, silent_since });
             actions.push(Action::Send(
                 Destination::Peer(link.member),

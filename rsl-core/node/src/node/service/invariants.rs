@@ -19,6 +19,10 @@ impl Service {
         }
         assert!(self.askers.is_empty(), "a member that asks for a report gets one [V7-49]");
         assert!(cx.are_members(self.heard.keys()), "a report of the service ends with its member");
+        if cx.settings.engine.is_witness {
+            assert!(!cx.core.status().saving, "a witness saves no checkpoint [V7-72]");
+            return;
+        }
         self.check_due_version(cx, traits.version);
         self.check_rollout(cx, traits.version);
         self.delegation.check_invariants(cx);

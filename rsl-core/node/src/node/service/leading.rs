@@ -73,8 +73,10 @@ impl Leading {
     }
 }
 
-fn others(cx: &Context) -> impl Iterator<Item = MemberId> {
-    cx.members.nodes.iter().map(|node| node.id).filter(|member| *member != cx.settings.engine.member)
+/// The other members that run the service.
+pub(super) fn others(cx: &Context) -> impl Iterator<Item = MemberId> {
+    let full = cx.members.nodes.iter().filter(|node| !node.is_witness());
+    full.map(|node| node.id).filter(|member| *member != cx.settings.engine.member)
 }
 
 /// Whether the sender needs a digest only to become ready. A state that an operator has chosen as the right
@@ -93,7 +95,8 @@ impl Service {
         let lowest_of_others = self.reports_of_others(cx).map(|report| report.version).min();
         *shared.lowest_version.lock() = lowest_of_others;
         let lowest_version = lowest_of_others.unwrap_or(u32::MAX).min(traits.version);
-        let allowed_version = lowest_version.min(shared.max_set_version().unwrap_or(u32::MAX));
+        let maxima = self.reports_of_others(cx).filter_map(|report| report.max_set_version);
+        let allowed_version = maxima.chain(self.hold.maximum).fold(lowest_version, u32::min);
         // A member that has sent no report could be running any version, and have any `max_set_version`.
         let knows_members = !cx.members.nodes.is_empty();
         let knows_all_versions = knows_members && others(cx).all(|member| self.report_of(member).is_some());
@@ -107,7 +110,7 @@ impl Service {
         self.plan_digest(cx, &applied, traits.has_digest, upgrade_needs_digest);
     }
 
-    fn reports_of_others(&self, cx: &Context) -> impl Iterator<Item = &ServiceReport> {
+    pub(super) fn reports_of_others(&self, cx: &Context) -> impl Iterator<Item = &ServiceReport> {
         others(cx).filter_map(|member| self.report_of(member))
     }
 
@@ -253,7 +256,11 @@ impl Service {
     /// Carries out an operator's order to reset the time of the set to the majority's clock.
     pub(super) fn reset_time(&self, cx: &Context, now: Instant) -> Result<(), String> {
         let shared = &cx.state.service;
-        if let Some(member) = others(cx).find(|member| self.report_of(*member).is_none()) {
+        let is_heard = |member: &MemberId| {
+            let is_running_witness = self.witnesses.contains(member) && self.heard.contains_key(member);
+            *member == cx.settings.engine.member || self.present.contains(member) || is_running_witness
+        };
+        if let Some(member) = cx.members.nodes.iter().map(|node| node.id).find(|member| !is_heard(member)) {
             return Err(format!("member {member} is silent, so its clock is unknown"));
         }
         let time = shared.time(self.clock.time_at(now), now).ok_or("too few clocks are known")?;
@@ -270,7 +277,7 @@ impl Service {
         let Some(due) = self.leading.due_version else { return };
         assert!(due <= own, "the set rises to no version that this build lacks [V7-53]");
         let is_allowed = |max: Option<u32>| max.is_none_or(|max| due <= max);
-        assert!(is_allowed(cx.state.service.checks().max_set_version), "its own maximum holds [V7-53]");
+        assert!(is_allowed(self.hold.maximum), "its own maximum holds [V7-53]");
         for report in others(cx).map(|member| self.report_of(member)) {
             assert!(report.is_some_and(|report| due <= report.version), "all have the version [V7-53]");
             let Some(report) = report else { continue };

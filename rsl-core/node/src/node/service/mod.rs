@@ -5,32 +5,41 @@
 //! |---|---|
 //! | this one | the reports: when they are sent, and which ones count |
 //! | `state_check/` | compares the reports, and agrees on the digests in the log |
+//! | `hold` | how far the version of the set may rise |
 //! | `rollout` | which checkpoints and states pass between different builds |
 //! | `leading` | the requests of the library itself: digests, the version of the set, and a reset of its time |
 //! | `repairs` | an operator's orders: take another state, skip a command |
-//! | `time` | the clock of the majority |
+//! | `readings`, `time` | the clocks of the other members, and that of the majority |
+//! | `waits` | the writes that wait for the version or the clocks |
 //! | `invariants` | what holds after every turn |
 
+mod hold;
 mod invariants;
 mod leading;
+mod readings;
 mod repairs;
 mod rollout;
 mod state_check;
 mod time;
+mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use self::hold::Hold;
 use self::leading::Leading;
+use self::readings::Readings;
 use self::repairs::Repairing;
 use self::rollout::Rollout;
 use self::state_check::agreement::{Checking, checked};
 use self::state_check::comparison::Comparison;
 use self::state_check::delegation::Delegation;
+use self::state_check::solitude::Solitude;
 use self::state_check::verdict::Judging;
 use self::time::Skew;
+pub(super) use self::waits::Waits;
 use super::context::{Context, Turn};
 use super::peers::Peers;
 use super::right_to_vote::{MAX_CHECKSUMS, REPEAT_INTERVAL};
@@ -38,7 +47,7 @@ use super::{Action, Environment};
 use crate::engine::{ConnectionId, Destination, Direction, Origin, StopReason};
 use crate::format::{MAX_SKIPS, Subject};
 use crate::service_data::Time;
-use crate::shared::Offset;
+use crate::shared::{Checks, Offset};
 use crate::start::Started;
 use crate::state_check::{Applied, DigestSchedule, MAX_DIGESTS, SAMPLE_PARTS};
 use crate::types::{Decree, Instant, MemberId};
@@ -54,6 +63,8 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(30);
 const REPORT_REFRESH_AGE: Duration = REPEAT_INTERVAL.saturating_add(Duration::from_secs(3));
 /// A new report is sent if the wall clock jumps by more than this, relative to the monotonic clock.
 const MAX_CLOCK_JUMP: Duration = Duration::from_millis(100);
+/// A jump of more than this may be a pause of the machine, in which the monotonic clock has stood still.
+const PAUSE_JUMP: Duration = Duration::from_secs(2);
 /// The approximate number of answer checksums in a report, chosen so that the report fits into one Ethernet
 /// frame.
 const ANSWER_SAMPLE_SIZE: usize = 32;
@@ -77,6 +88,9 @@ pub enum Order {
     /// Declares this replica's state to be the correct one. The command expires after a few seconds, so it
     /// must be repeated until the other members have copied the state.
     ChooseState,
+    /// Lets the version of the set rise to that of this build. The order expires after a few seconds, so it
+    /// must be repeated until the version has risen.
+    FinishUpgrade,
 }
 
 /// The status of the service at one replica, as shown in the metrics.
@@ -87,7 +101,7 @@ pub struct ServiceStatus {
     /// The application version that the set has agreed on, according to the log entries that this replica has
     /// applied.
     pub set_version: u32,
-    /// The setting `max_set_version` of some member keeps the set below `own_version`.
+    /// The set stays below `own_version` until an operator finishes the upgrade.
     pub is_version_held: bool,
     /// The version is held, but this replica lacks the files on which the earlier build could start.
     pub cannot_go_back: bool,
@@ -129,8 +143,10 @@ struct UrgentFacts {
     is_sound: bool,
     /// If an operator has chosen this state, the last decree at which it matched a digest.
     chosen_reproduced: Option<Decree>,
-    /// The rise of the version waits for this value.
+    /// The rise of the version waits for this value and the next two.
     checked: Checked,
+    ordered_version: Option<u32>,
+    max_set_version: Option<u32>,
 }
 
 /// The contents of a report whose change is sent in the next periodic turn.
@@ -166,12 +182,16 @@ fn is_within_limits(report: &ServiceReport) -> bool {
 #[derive(Debug)]
 pub(super) struct Service {
     heard: BTreeMap<MemberId, Heard>,
+    readings: Readings,
     sent: BTreeMap<MemberId, Sent>,
     /// The members that have asked for a report, with their connections.
     askers: Vec<(MemberId, ConnectionId)>,
-    /// The connected members whose report is recent and comes from their present process.
+    /// The members in `connected` whose report is recent and comes from their present process.
     present: BTreeSet<MemberId>,
+    /// The connected members that run the service.
     connected: BTreeSet<MemberId>,
+    /// The connected witnesses. Only their clocks count [V7-74].
+    witnesses: BTreeSet<MemberId>,
     /// True if the reports must be evaluated again, for example after a new report, a peer's restart or a
     /// membership change.
     needs_evaluation: bool,
@@ -181,9 +201,11 @@ pub(super) struct Service {
     checking: Checking,
     schedule: DigestSchedule,
     delegation: Delegation,
+    solitude: Solitude,
     leading: Leading,
     repairing: Repairing,
     judging: Judging,
+    hold: Hold,
     rollout: Rollout,
     /// The last decree that the replica replayed or found in the log at startup.
     started_after: Decree,
@@ -194,19 +216,23 @@ impl Service {
     pub(super) fn new<J>(started: &Started<J>) -> Service {
         Service {
             heard: BTreeMap::new(),
+            readings: Readings::default(),
             sent: BTreeMap::new(),
             askers: Vec::new(),
             present: BTreeSet::new(),
             connected: BTreeSet::new(),
+            witnesses: BTreeSet::new(),
             needs_evaluation: true,
             clock: Offset::default(),
             comparison: Comparison::default(),
             checking: Checking::default(),
             schedule: DigestSchedule::default(),
             delegation: Delegation::default(),
+            solitude: Solitude::default(),
             leading: Leading::default(),
             repairing: Repairing::new(started),
             judging: Judging::default(),
+            hold: Hold::default(),
             rollout: Rollout::default(),
             started_after: started.recovered.accepted.decree(),
             skew: Skew::default(),
@@ -262,13 +288,14 @@ impl Service {
         // A report and an answer use different connections, so one may overtake the other.
         let is_newest = previous.is_none_or(|previous| previous.sent_at <= report.sent_at);
         if is_newest {
-            if previous.is_none() {
+            if previous.is_none() && !cx.members.is_witness(member) {
                 self.leading.note_new_process();
             }
             // Adopt the sender's `readable_through`, the decree up to which commands need no check for
             // unknown fields. The log holds this value too, but a member that is catching up may reach an old
             // command long before the entry with the value.
             cx.state.service.note_readable(readable_through);
+            self.readings.take(now, member, &report, from.direction == Direction::Outbound);
             self.heard.insert(member, Heard { at: now, report });
         }
     }
@@ -287,6 +314,7 @@ impl Service {
             return None;
         }
         self.checking.note_joining(cx, now);
+        self.needs_evaluation |= self.hold.note_role(cx);
         let mut restart = None;
         // The load spares most turns an atomic write.
         let shared_flag = &cx.state.service.wants_evaluation;
@@ -297,32 +325,50 @@ impl Service {
             std::hint::cold_path();
             self.find_present(cx, peers, now, environment);
             self.watch_clocks(cx, now);
-            let applied = cx.state.service.applied.lock();
-            self.schedule.update(applied.digest_count, applied.digest_took, now);
-            drop(applied);
-            self.watch_verdict(cx, now);
-            self.watch_max_set_version(cx);
-            self.watch_rollout(cx);
-            self.watch_agreement(cx, now);
-            self.watch_delegation(cx, now);
-            self.plan_own_requests(cx, peers);
-            self.note_failed_saves(cx);
-            restart = self.watch_repairs(cx, now, is_periodic);
+            if !cx.settings.engine.is_witness {
+                restart = self.watch_state(cx, peers, now, is_periodic);
+            }
             self.send_reports(cx, peers, now, is_periodic, actions);
         }
         self.submit_own_requests(cx, now);
         restart
     }
 
+    /// Makes the decisions that concern the application. Returns the reason if the replica has to restart.
+    fn watch_state(
+        &mut self,
+        cx: &mut Context,
+        peers: Peers<'_>,
+        now: Instant,
+        is_periodic: bool,
+    ) -> Option<StopReason> {
+        let applied = cx.state.service.applied.lock();
+        self.schedule.update(applied.digest_count, applied.digest_took, now);
+        drop(applied);
+        self.watch_verdict(cx, now);
+        self.watch_hold(cx, now);
+        self.watch_solitude(cx, now);
+        self.watch_rollout(cx);
+        self.watch_agreement(cx, now);
+        self.watch_delegation(cx, now);
+        self.plan_own_requests(cx, peers);
+        self.note_failed_saves(cx);
+        self.watch_repairs(cx, now, is_periodic)
+    }
+
     /// Reads the wall clock, drops the expired reports, and updates `connected` and `present`.
     fn find_present(&mut self, cx: &Context, peers: Peers<'_>, now: Instant, environment: &dyn Environment) {
         let members = &cx.members;
         let links = peers.links;
-        self.clock = Offset::from_reading(Time::since_1970(environment.date()), environment.now());
+        let clock = Offset::from_reading(Time::since_1970(environment.date()), environment.now());
+        if mem::replace(&mut self.clock, clock).distance(clock) > PAUSE_JUMP {
+            self.readings.doubt_all();
+        }
+        self.readings.retain_members(members);
         self.heard.retain(|member, heard| members.contains(*member) && now.since(heard.at) < REPORT_LIFETIME);
         self.sent.retain(|member, _| members.contains(*member));
-        self.connected =
-            environment.links().iter().filter(|link| link.connected).map(|link| link.member).collect();
+        let connected = environment.links().into_iter().filter(|link| link.connected).map(|link| link.member);
+        (self.witnesses, self.connected) = connected.partition(|member| members.is_witness(*member));
         let is_current = |member: &MemberId| {
             self.heard
                 .get(member)
@@ -349,7 +395,7 @@ impl Service {
         }
 
         let applied = cx.state.service.applied.lock();
-        let executed = applied.answers.last();
+        let executed = if cx.settings.engine.is_witness { Decree::ZERO } else { applied.answers.last() };
         let urgent = self.urgent_facts(cx, &applied);
         drop(applied);
         // During a difference or a repair, a report goes out in every periodic turn.
@@ -359,13 +405,15 @@ impl Service {
         let has_failed_save = cx.state.service.failed_save.lock().is_some();
         let routine = RoutineFacts { executed, clock: self.clock, has_majority_clock, has_failed_save };
 
-        for member in self.connected.clone() {
+        for member in &self.connected | &self.witnesses {
             let Some(incarnation) = peers.links.summarized_process(member) else { continue };
             let is_recent = |heard: &Heard| {
                 now.since(heard.at) < REPORT_REFRESH_AGE && heard.report.incarnation == incarnation
             };
-            let wants_answer =
-                !self.heard.get(&member).is_some_and(is_recent) || cx.state.service.clock.lock().is_none();
+            let doubts_clock = self.readings.begin_question(now, member);
+            let wants_answer = doubts_clock
+                || !self.heard.get(&member).is_some_and(is_recent)
+                || cx.state.service.clock.lock().is_none();
             let needs_report = |last: &Sent| {
                 if last.incarnation != incarnation || last.urgent != urgent {
                     return true;
@@ -373,7 +421,7 @@ impl Service {
                 let is_outdated = last.routine.differ_from(routine) || now.since(last.at) >= REPEAT_INTERVAL;
                 is_periodic && (is_outdated || is_troubled || wants_answer)
             };
-            if self.sent.get(&member).is_none_or(needs_report) {
+            if doubts_clock || self.sent.get(&member).is_none_or(needs_report) {
                 let mut report = self.report(cx, peers, now, Some(member)).with_digests_moved();
                 report.wants_answer = wants_answer;
                 self.sent.insert(member, Sent { incarnation, at: now, urgent, routine });
@@ -392,6 +440,8 @@ impl Service {
             is_sound: state.is_sound,
             chosen_reproduced: if state.is_chosen { applied.reproduced() } else { None },
             checked: checked(cx, applied),
+            ordered_version: self.hold.own_order,
+            max_set_version: self.hold.maximum,
         }
     }
 
@@ -408,7 +458,10 @@ impl Service {
         report.incarnation = peers.identity.machine.announcement().incarnation;
         report.sent_at = now;
         report.version = shared.traits.get().map_or(0, |traits| traits.version);
-        report.max_set_version = shared.checks().max_set_version;
+        let Checks { max_set_version, awaits_order, .. } = shared.checks();
+        report.max_set_version = if receiver.is_some() { self.hold.maximum } else { max_set_version };
+        report.max_by_order = awaits_order.then(|| max_set_version.unwrap_or(u32::MAX));
+        report.ordered_version = self.hold.own_order;
         // An earlier build opens a store as it is.
         report.has_way_back = cx.files.has_way_back().map(|has_files| has_files || cx.state.stored.is_on());
         let own_time = self.clock.time_at(now);
@@ -434,7 +487,8 @@ impl Service {
         report.checked = Some(checked(cx, &applied));
 
         // Without a state, or with another log, there are no answers or digests worth comparing.
-        if cx.state.progress.lacks_state() || stopped_for == Some(Subject::Requests) {
+        let has_no_state = cx.state.progress.lacks_state() || cx.settings.engine.is_witness;
+        if has_no_state || stopped_for == Some(Subject::Requests) {
             return report;
         }
         if !applied.lacks_answers {
@@ -458,6 +512,7 @@ impl Service {
             digest_since: kind.since,
             digest_scheme: kind.scheme,
             is_sound: !cx.state.progress.lacks_state()
+                && !cx.settings.engine.is_witness
                 && !cx.state.differs()
                 && agreement.verdict().is_none(),
             is_chosen: agreement.is_chosen,
@@ -478,11 +533,15 @@ impl Service {
         if !cx.state.service.is_on() {
             return Err(NO_SERVICE.to_owned());
         }
+        if cx.settings.engine.is_witness {
+            return Err("it is a witness, and has no state: ask a member that runs the service".to_owned());
+        }
         match order {
             Order::Check => self.demand_check(cx),
             Order::ResetTime => self.reset_time(cx, now),
             Order::TakeState(source) => self.take_state(cx, peers, source),
             Order::ChooseState => self.choose_state(cx, now),
+            Order::FinishUpgrade => self.finish_upgrade(cx, now),
         }?;
         // Make the event loop run again at once.
         self.needs_evaluation = true;

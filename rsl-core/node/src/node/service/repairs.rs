@@ -12,12 +12,13 @@
 use std::mem;
 
 use super::Service;
+use super::leading::others;
 use crate::engine::{Apply, Command, Event, Request, RequestToken, StopReason};
 use crate::format::{Repair, Repairs, Subject};
 use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::node::{Action, MetadataWrite};
-use crate::service_data::Kind;
+use crate::service_data::{Basis, Kind};
 use crate::shared::{Cookie, Grouping};
 use crate::start::Started;
 use crate::types::{CommandPosition, Decree, Instant, MemberId, RareBranch};
@@ -114,6 +115,9 @@ impl Service {
         if source == cx.settings.engine.member || !is_member {
             return Err(format!("{source} is not another member of its set"));
         }
+        if cx.members.is_witness(source) || cx.core.status().state_members.is_witness(source) {
+            return Err(format!("member {source} is a witness, and has no state"));
+        }
         if peers.summaries.has_other_history() {
             return Err(format!(
                 "it has executed other requests, and the state of another member does not repair its log (see {})",
@@ -164,12 +168,13 @@ impl Service {
             |member| self.report_of(member).is_some_and(|report| report.waits_to_skip == Some(position));
         // The operator has listed in `without` the members that need not agree. Ignore them only if a
         // majority is waiting to skip the command, because otherwise a majority may already have applied it.
-        let is_majority = cx.members.has_majority(|member| member == own || waits_to_skip(member));
+        // A witness applies nothing.
+        let has_not_applied =
+            |member| member == own || waits_to_skip(member) || self.witnesses.contains(&member);
+        let is_majority = cx.members.has_majority(has_not_applied);
         let is_excused =
             |member| is_majority && without.contains(&member) && !self.connected.contains(&member);
-        let is_missing =
-            |member: &MemberId| *member != own && !waits_to_skip(*member) && !is_excused(*member);
-        let missing = cx.members.nodes.iter().map(|node| node.id).filter(is_missing).collect();
+        let missing = others(cx).filter(|member| !waits_to_skip(*member) && !is_excused(*member)).collect();
         Some((position, missing))
     }
 
@@ -218,8 +223,14 @@ impl Service {
             )),
             // Without an order, the replica waits only if the application has refused a checkpoint.
             _ => {
-                let refusal = cx.state.service.refusal.get()?;
-                Some(format!("it waits for the state of another member: {refusal}"))
+                cx.state.service.refusal.get()?;
+                // The probes show this to anybody, so it leaves out the application's words.
+                let why = cx.state.service.load_of_newer_build.lock().clone();
+                Some(format!(
+                    "it waits for the state of another member, because it cannot load its checkpoint: {} \
+                     (see docs/RECOVERY.md#the-application-refuses-a-checkpoint)",
+                    why.as_deref().unwrap_or("its log says why")
+                ))
             }
         }
     }
@@ -233,6 +244,16 @@ impl Service {
             self.store_repairs(cx);
             self.needs_evaluation = true;
             cx.wants_links = true;
+        }
+        if cx.settings.engine.is_witness {
+            // A member that starts from this witness's files must not meet the repaired fault again.
+            let repaired_at = |kind| match kind {
+                Kind::Skip(position) => Some(position.decree),
+                Kind::Digest(record) if record.basis == Basis::Operator => Some(record.decree),
+                _ => None,
+            };
+            let repairs = vote.request_slices().filter_map(Kind::about_the_past).filter_map(repaired_at);
+            cx.events.extend(repairs.map(Event::SaveCheckpoint));
         }
     }
 

@@ -3,10 +3,9 @@
 //!
 //! During a rolling upgrade of the service, the set keeps the old version until all members run the new
 //! build. An old build cannot load what a new one saves. So an upgraded member offers its last old checkpoint
-//! instead of its newest, and a primary without a suitable source saves its own checkpoints. An operator
-//! prolongs that time with the setting `max_set_version` [V7-53].
+//! instead of its newest, and a primary without a suitable source saves its own checkpoints. That lasts until
+//! an operator ends the [hold](super::hold) of the version.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use super::Service;
@@ -20,9 +19,6 @@ pub(super) struct Rollout {
     /// The last `Event::Offers` and `Event::SavesItself`, so that only changes are sent to the engine.
     offered: Option<LogRange>,
     saves_itself: bool,
-    /// The `max_set_version` of each other member that has one. An entry outlasts the report that it comes
-    /// from, because the version cannot rise while that member is away either.
-    max_set_versions: BTreeMap<MemberId, u32>,
 }
 
 /// Returns whether other members may copy new checkpoints from the sender of `report`.
@@ -31,20 +27,6 @@ pub(super) fn offers_checkpoints(report: &ServiceReport) -> bool {
 }
 
 impl Service {
-    /// Tells the other threads how far the members let the version of the set rise.
-    pub(super) fn watch_max_set_version(&mut self, cx: &Context) {
-        let known = &mut self.rollout.max_set_versions;
-        known.retain(|member, _| cx.members.contains(*member));
-        for (member, heard) in &self.heard {
-            match heard.report.max_set_version {
-                Some(max) => known.insert(*member, max),
-                None => known.remove(member),
-            };
-        }
-        *cx.state.service.max_set_version_of_others.lock() = known.values().copied().min();
-        cx.files.note_held_version(cx.state.service.is_version_held());
-    }
-
     /// Tells the engine which checkpoint to offer, and whether this member must save its own as primary.
     pub(super) fn watch_rollout(&mut self, cx: &mut Context) {
         let Some(own) = cx.state.service.traits.get().map(|traits| traits.version) else { return };
@@ -57,9 +39,13 @@ impl Service {
         // The primary saves checkpoints itself if no peer offers any, or if a peer runs a newer build. A
         // newer peer may offer a checkpoint that this build cannot load.
         let reports = || self.connected.iter().map(|member| self.report_of(*member));
-        // A peer without a report is assumed to be a source, and so is one that may connect later.
-        let has_source =
-            self.connected.is_empty() || reports().any(|report| report.is_none_or(offers_checkpoints));
+        // A peer without a report is assumed to be a source, and so is one that may connect later. Beside a
+        // witness, the set can serve for weeks without one.
+        let has_source = if cx.members.has_voting_witness() {
+            self.solitude.expects_checkpoints()
+        } else {
+            self.connected.is_empty() || reports().any(|report| report.is_none_or(offers_checkpoints))
+        };
         let saves_itself = !has_source || reports().flatten().any(|report| report.version > own);
         cx.state.service.saves_itself.store(saves_itself, Ordering::Relaxed);
         if self.rollout.saves_itself != saves_itself {
@@ -100,7 +86,7 @@ impl Service {
 
     /// The invariants of a rollout. `own` is the version of this build.
     pub(super) fn check_rollout(&self, cx: &Context, own: u32) {
-        assert!(cx.are_members(self.rollout.max_set_versions.keys()), "a maximum ends with its member");
+        self.check_hold(cx);
         // A state that was loaded since the last evaluation may have another version.
         let is_newer = own > cx.state.service.applied.lock().rules.version;
         let is_evaluated = !cx.state.service.wants_evaluation.load(Ordering::Relaxed);

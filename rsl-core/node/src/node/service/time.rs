@@ -7,10 +7,10 @@
 
 use std::time::Duration;
 
-use super::Service;
+use super::{REPORT_LIFETIME, Service};
 use crate::node::context::Context;
 use crate::service_data::Time;
-use crate::shared::{LatestClock, MajorityClock, Offset};
+use crate::shared::{LatestClock, MajorityClock};
 use crate::types::Instant;
 
 /// A clock is reported if it differs from the majority's clock by more than this.
@@ -57,11 +57,11 @@ impl Service {
     /// Computes the majority's clock from the members' reports, and passes it to the other threads.
     fn update_majority_clock(&mut self, cx: &Context, now: Instant) {
         let own = cx.settings.engine.member;
-        let heard = &self.heard;
+        let readings = || self.readings.recent(now, REPORT_LIFETIME);
         let voters = || cx.members.voters().map(|node| node.id);
-        let other_reports = voters().filter(|member| *member != own).filter_map(|member| heard.get(&member));
-        let other_clocks: Vec<_> =
-            other_reports.map(|heard| Offset::from_reading(Time(heard.report.clock), heard.at)).collect();
+        let of_other_voters =
+            readings().filter(|(member, _)| *member != own && voters().any(|id| id == *member));
+        let other_clocks: Vec<_> = of_other_voters.map(|(_, reading)| reading.clock).collect();
         let own_clock_count = usize::from(voters().any(|member| member == own));
         let quorum = voters().count() / 2 + 1;
         let clocks = LatestClock::clocks(&other_clocks, self.clock, own_clock_count, quorum);
@@ -70,11 +70,8 @@ impl Service {
         let measured = MajorityClock::among(other_clocks, own_clock_count, quorum);
         // A secondary may be unable to reach any member but the primary. It then relies on the primary's
         // report of the majority's clock.
-        let newest_report =
-            heard.values().filter(|heard| heard.report.majority_clock > 0).max_by_key(|heard| heard.at);
-        let reported = newest_report.map(|heard| {
-            MajorityClock::reported(Offset::from_reading(Time(heard.report.majority_clock), heard.at))
-        });
+        let reports = readings().filter_map(|(_, reading)| Some((reading.at, reading.majority_clock?)));
+        let reported = reports.max_by_key(|(at, _)| *at).map(|(_, clock)| MajorityClock::reported(clock));
         *cx.state.service.clock.lock() = measured.or(reported).map(|clock| clock.with_latest(latest));
     }
 

@@ -50,6 +50,7 @@ impl<A: ByteApplication> Core<A> {
         let service = host.service();
         unknown_values::watch(&service, || self.try_load(saved, run, host)).inspect_err(|error| {
             *service.load_error.lock() = Some(error.to_string());
+            *service.load_of_newer_build.lock() = OfNewerBuild::is(error).then(|| error.to_string());
             // A later checkpoint must supersede this one, or the next upgrade would load it [V7-63].
             if OfNewerBuild::is(error) {
                 let mut applied = service.applied.lock();
@@ -240,9 +241,9 @@ impl<A: ByteApplication> Core<A> {
     }
 
     /// The part of a checkpoint that precedes the application's state.
-    fn head(&self, state: &State<A>) -> io::Result<Vec<u8>> {
+    fn head(&self, state: &State<A>, is_compressed: bool) -> io::Result<Vec<u8>> {
         let mut head = Vec::new();
-        state.rules.save_as(self.traits.version, &mut head)?;
+        state.rules.save_as(self.traits.version, is_compressed, &mut head)?;
         self.clients.read().save(state.time, &mut head)?;
         Ok(head)
     }
@@ -250,9 +251,10 @@ impl<A: ByteApplication> Core<A> {
     /// Writes the whole state. Execution waits meanwhile.
     pub fn save(&self, into: &mut dyn Write) -> io::Result<()> {
         let state = self.state.read();
-        into.write_all(&self.head(&state)?)?;
         let saver = self.saver.lock().clone();
-        saver.save(into, |into| {
+        let compresses = saver.compresses();
+        into.write_all(&self.head(&state, compresses)?)?;
+        saver.save(into, compresses, |into| {
             if let Some(digest) = state.application.save_with_digest(into)? {
                 state.saved_digest.get_or_init(|| digest);
             }
@@ -271,7 +273,10 @@ impl<A: ByteApplication> Core<A> {
         if let Some(digest) = digest {
             state.saved_digest.get_or_init(|| digest);
         }
-        let head = self.head(&state)?;
-        Ok(Some(Box::new(move |into| into.write_all(&head).and_then(|()| saver.save(into, snapshot)))))
+        let compresses = saver.compresses();
+        let head = self.head(&state, compresses)?;
+        Ok(Some(Box::new(move |into| {
+            into.write_all(&head).and_then(|()| saver.save(into, compresses, snapshot))
+        })))
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::execution::Proof;
 use crate::replicated::ByteApplication;
 use crate::replicated::machine::Ended;
-use crate::service_data::load_head;
+use crate::service_data::{Clients, SavedHead};
 
 /// Describes whether several instances of the application's state may exist at once, and whether they may
 /// share data.
@@ -43,10 +43,12 @@ pub(crate) fn proof<A: ByteApplication + 'static>(
     let run = move |from: &mut dyn Read| {
         let expected = expected.map_err(|error| format!("the digest of the state fails: {error}"))?;
         let load = || {
-            let version = load_head(from)?.0.version;
+            let mut head = SavedHead::load(u32::MAX, from)?;
+            // The keys can be large, and the proof does not need them.
+            head.clients = Clients::default();
             let mut fresh = create();
-            fresh.load(from)?;
-            fresh.loaded(version);
+            head.read_state(from, |from| fresh.load(from))?;
+            fresh.loaded(head.rules.version);
             let found = expected.map(|_| fresh.digest()).transpose();
             fresh.discard();
             found

@@ -92,6 +92,39 @@ fn a_checkpoint_has_as_many_fingerprints_as_fit() {
     assert_eq!(saved(&clients), [b"RSLAPP01", records.as_flattened(), b"yes"].concat());
 }
 
+/// A checkpoint as a later release may write it: each client has its id as its fingerprint.
+fn with_every_fingerprint(clients: u64) -> Vec<u8> {
+    let mut saved = [*MAGIC, (2 * clients).to_le_bytes()].concat();
+    for client in 0..clients {
+        write_records(RequestId { client, number: 1 }, Some(client), Some(b"yes"), &mut saved).unwrap();
+    }
+    saved
+}
+
+/// [V7-61]
+#[test]
+fn the_fingerprints_of_a_full_table_are_read() {
+    let saved = [&with_every_fingerprint(MAX_CLIENTS as u64)[..], b"state"].concat();
+    let mut rest = &saved[..];
+    let loaded = Clients::load(&mut rest).unwrap().0;
+    assert_eq!(rest, b"state");
+    for client in 0..MAX_CLIENTS as u64 {
+        assert_eq!(loaded.check_repeat(client, client.into()), Ok(()));
+        assert_eq!(loaded.find(client, 1), Known::Answered(Some(b"yes")));
+    }
+}
+
+#[test]
+fn a_count_beyond_the_bytes_or_a_client_beyond_the_table_is_an_error() {
+    let mut saved = with_every_fingerprint(3);
+    saved[8..16].copy_from_slice(&u64::MAX.to_le_bytes());
+    assert_eq!(Clients::load(&mut &saved[..]).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+
+    let saved = with_every_fingerprint(MAX_CLIENTS as u64 + 1);
+    let error = Clients::load(&mut &saved[..]).unwrap_err();
+    assert_eq!(error.to_string(), "more than 10000 clients are remembered");
+}
+
 /// [V7-61]
 #[test]
 fn only_equal_stored_hashes_pass_as_a_repeat() {

@@ -4,6 +4,9 @@
 //! freed together. So a new key needs no allocation of its own, and no search but that in the [`Index`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Included};
+
+use parking_lot::Mutex;
 
 use super::index::{Address, Index};
 use super::{FirstUse, Hash};
@@ -16,6 +19,10 @@ const CHUNK_LEN: u32 = 128;
 const MAX_QUEUED_AT_ONCE: u32 = 32 * CHUNK_LEN;
 /// An answer of up to this length takes no more room in an entry than a pointer to it.
 const SHORT_ANSWER: usize = 22;
+/// The memory of an entry without its answer, with its part of the index.
+const ENTRY_MEMORY: u64 = 128;
+/// After this many shorter answers, a long one counts with about a third of its length.
+const RECENT_ANSWERS: u64 = 1024;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Entry {
@@ -85,6 +92,11 @@ pub(super) struct Table {
     drop_queue: BTreeSet<(u64, Hash, u32)>,
     /// Up to this expiry, `drop_queue` is complete.
     queued_until: Option<u64>,
+    /// An expiry, and the memory of the entries up to it. It spares [`Table::live_memory`] a long walk for
+    /// each refused key.
+    expired: Mutex<Option<(u64, u64)>>,
+    /// The length of the longest recent answer. `None` before the first entry.
+    pub(super) longest_answer: Option<u64>,
 }
 
 impl Default for Table {
@@ -111,6 +123,8 @@ impl Table {
             answer_bytes: 0,
             drop_queue: BTreeSet::new(),
             queued_until: None,
+            expired: Mutex::new(None),
+            longest_answer: None,
         }
     }
 
@@ -124,6 +138,24 @@ impl Table {
 
     pub(super) const fn len(&self) -> usize {
         self.len
+    }
+
+    /// The memory that the table takes.
+    pub(super) const fn memory(&self) -> u64 {
+        self.len as u64 * ENTRY_MEMORY + self.answer_bytes
+    }
+
+    /// The memory that is left when the next new key drops those that have expired at `now`.
+    pub(super) fn live_memory(&self, now: u64) -> u64 {
+        let expired = &mut *self.expired.lock();
+        let (from, counted) = expired.unwrap_or_default();
+        // Callers read the clock in any order.
+        let now = now.max(from);
+        let chunks = self.chunks.range((Excluded((from, u32::MAX)), Included((now, u32::MAX))));
+        let more: u64 =
+            chunks.flat_map(|(_, chunk)| chunk).map(|entry| ENTRY_MEMORY + entry.answer_len()).sum();
+        *expired = Some((now, counted + more));
+        self.memory() - counted - more
     }
 
     fn entries(&self) -> impl Iterator<Item = (Address, &Entry)> {
@@ -159,6 +191,10 @@ impl Table {
 
     /// Adds the entry of a key that the table does not have.
     pub(super) fn insert(&mut self, until: u64, entry: Entry) {
+        // Entries are dropped, and lose their answers, only together with an insertion.
+        *self.expired.get_mut() = None;
+        let earlier = self.longest_answer.unwrap_or_default();
+        self.longest_answer = Some(entry.answer_len().max(earlier - earlier.div_ceil(RECENT_ANSWERS)));
         let hash = entry.hash;
         let has_answer = entry.answer().is_some();
         self.len += 1;

@@ -1,6 +1,6 @@
 //! Lets a primary copy a checkpoint from another member, because saving its own would pause its application
 //! and so its clients. The primary polls the members' status until one has a checkpoint that is new enough,
-//! and then fetches it in the background.
+//! and then fetches it in the background. A witness does the same, because it has no state to save [V7-72].
 
 use std::net::SocketAddrV4;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::engine::effect::{Destination, FetchId};
 use crate::engine::emitter::Emitter;
 use crate::engine::input::FetchOutcome;
 use crate::engine::recovered::CheckpointInfo;
-use crate::types::Decree;
+use crate::types::{Decree, RareBranch};
 use crate::wire::LogRange;
 
 /// The maximum backoff after failed checkpoint copies. The backoff starts at one query interval, and doubles
@@ -35,7 +35,7 @@ impl Checkpointing {
     /// disk, a checkpoint is useful only to the member that saved it, so the primary saves its own.
     pub(super) fn copies_checkpoints(&self, cx: &Context) -> bool {
         let must_save_itself = cx.decides_alone() || cx.settings.stores_state || self.saves_itself;
-        cx.role == Role::Primary && !must_save_itself
+        cx.settings.is_witness || (cx.role == Role::Primary && !must_save_itself)
     }
 
     /// Requests a checkpoint at `decree`. A primary copies it from another member, so that its own
@@ -61,10 +61,11 @@ impl Checkpointing {
         self.copy_query_at = Some(cx.now.max(self.copy_not_before));
     }
 
-    /// Asks the other members for their status, to find a checkpoint to copy. A replica that is not primary
-    /// any more gives the copy up [PROTO-176].
+    /// Asks the other members for their status, to find a checkpoint to copy. A full member that is not
+    /// primary any more gives the copy up [PROTO-176].
     pub(super) fn query_for_copy(&mut self, cx: &Context, out: &mut Emitter) {
-        if cx.role != Role::Primary || self.copy_decree.is_none() {
+        let copies = cx.role == Role::Primary || (cx.settings.is_witness && cx.role != Role::Inactive);
+        if !copies || self.copy_decree.is_none() {
             self.copy_decree = None;
             self.copy_query_at = None;
             return;
@@ -93,6 +94,11 @@ impl Checkpointing {
         let is_new_enough = log.checkpointed_decree >= newest_request.min(oldest_request);
         // After a failure, wait, and then prefer another source.
         let backs_off = cx.now < self.copy_not_before || self.copy_source == Some(from);
+        // A witness needs a checkpoint that its own log continues, and may be behind the member that has it.
+        let is_continued = cx.role == Role::Secondary && log.checkpointed_decree < cx.passed;
+        if cx.settings.is_witness && !is_continued {
+            return;
+        }
         if is_new_enough && !backs_off && self.copy_fetch.is_none() {
             self.copy_query_at = None;
             self.copy_source = Some(from);
@@ -123,6 +129,9 @@ impl Checkpointing {
                 && self.copies_checkpoints(cx)
             {
                 self.schedule_copy(cx, wanted);
+            }
+            if cx.settings.is_witness {
+                RareBranch::WitnessCopied.reached();
             }
             self.copy_failures = 0;
             self.copy_source = None;

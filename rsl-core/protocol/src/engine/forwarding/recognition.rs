@@ -96,7 +96,9 @@ impl Forwarder {
         vote: &Vote,
         tokens: &mut Vec<RequestToken>,
     ) {
-        self.overload.trips.on_committed(cx, vote);
+        if vote.request_count() > 0 {
+            self.lateness.on_committed(cx);
+        }
         if self.sent.is_empty() {
             return;
         }
@@ -113,6 +115,7 @@ impl Forwarder {
             // If another primary has used this decree for other requests, `close_term` resolves the batch.
             let Some(first_index) = self.sent[&number].index_in(&requests) else { continue };
             if is_original_proposal {
+                self.measure(cx, number);
                 for (token, request) in tokens[first_index..].iter_mut().zip(self.remove(number)) {
                     *token = request.write.map_or(RequestToken::OTHER, |write| write.token);
                 }
@@ -160,7 +163,7 @@ impl Forwarder {
     /// batch's position in the log was lost.
     pub(super) fn fail_unplaced_batches(&mut self) {
         let is_undecidable = |batch: &Batch| {
-            let lacks_place = batch.is_confirmed && batch.place.is_none();
+            let lacks_place = batch.is_confirmed() && batch.place.is_none();
             // A missing place alone is no sign of a loss, because the primary confirms a long batch as soon
             // as it is queued. A resend is such a sign, and so is a vote that had to be fetched.
             let may_have_lost_messages =

@@ -7,6 +7,7 @@
 use std::mem;
 use std::time::Duration;
 
+use super::Cause;
 use crate::engine::context::Context;
 use crate::engine::pace::Throttle;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
@@ -26,6 +27,7 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct CatchUp {
     pub(super) member: MemberId,
+    pub(super) cause: Cause,
     pub(super) ordered_at: Instant,
     round_began_at: Instant,
     /// The last committed decree at the start of the round.
@@ -44,9 +46,10 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    pub(super) const fn new(cx: &Context, member: MemberId) -> CatchUp {
+    pub(super) const fn new(cx: &Context, member: MemberId, cause: Cause) -> CatchUp {
         CatchUp {
             member,
+            cause,
             ordered_at: cx.now,
             round_began_at: cx.now,
             round_target: cx.passed,

@@ -32,6 +32,7 @@ impl Leadership {
     pub(in crate::engine) fn heard_primary(&mut self, cx: &Context, subscription: &Subscription) {
         self.set_timer(cx, subscription, Reason::Heartbeat);
         self.live_primary = None;
+        self.deferral = None;
         if cx.role == Role::Secondary {
             self.retry_pause = Duration::ZERO;
         }

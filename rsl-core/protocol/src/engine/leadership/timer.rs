@@ -95,7 +95,7 @@ impl Leadership {
                 current.or_else(|| Some(last_vote_at + subscription.election_timeout(cx)))
             }
             Reason::Founded => {
-                let earlier_founders = cx.voters().filter(|member| *member > cx.settings.member);
+                let earlier_founders = cx.full_voters().filter(|member| *member > cx.settings.member);
                 let turn = FOUNDERS_TURN.min(cx.election_delay / 2);
                 let wait: Duration = earlier_founders.map(|_| turn).sum();
                 current.or(Some(now + wait))

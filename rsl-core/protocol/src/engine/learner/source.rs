@@ -5,18 +5,15 @@
 //! that is ahead, or a checkpoint. A member that claims to be ahead but cannot supply anything is ignored for
 //! a while (`Claims`), and so is one whose last fetch has timed out (`silent.rs`).
 
-use std::time::Duration;
-
-use super::{AnswerWait, Learner, MemberStatus, RoundOutcome};
+use super::distances::{SAME_SITE, is_worth_measuring};
+use super::{Learner, MemberStatus, RoundOutcome};
 use crate::engine::claims::{Claim, Claims, Subject};
 use crate::engine::context::Context;
+use crate::engine::effect::Destination;
 use crate::engine::emitter::Emitter;
 use crate::engine::prng::Prng;
 use crate::engine::window::LogWindow;
-use crate::types::{Decree, Position};
-
-/// How long a replica waits for the remaining status answers before it chooses a checkpoint.
-const MAX_ANSWER_WAIT: Duration = Duration::from_millis(250);
+use crate::types::{Decree, Position, RareBranch};
 
 /// The result of one attempt to choose a source.
 enum Choice {
@@ -53,7 +50,7 @@ impl Learner {
         first_cached: Option<Decree>,
     ) -> RoundOutcome {
         loop {
-            let unusable = match self.choose_source(cx, prng, claims, window, first_cached) {
+            let unusable = match self.choose_source(cx, out, prng, claims, window, first_cached) {
                 Choice::Made(outcome) => return outcome,
                 Choice::NoUsableSource(answers) => answers,
             };
@@ -68,6 +65,7 @@ impl Learner {
     fn choose_source(
         &mut self,
         cx: &Context,
+        out: &mut Emitter,
         prng: &mut Prng,
         claims: &Claims,
         window: &LogWindow,
@@ -108,7 +106,16 @@ impl Learner {
         let ahead: Vec<MemberStatus> =
             answers.counted.iter().copied().filter(|answer| is_ahead_of(cx, window, answer, own)).collect();
         if !ahead.is_empty() {
-            return self.choose_checkpoint(cx, prng, claims, window, ahead, &answers.counted);
+            let Some(best) = self.best_checkpoints(cx, out, claims, window, &ahead, &answers.counted) else {
+                return Choice::Made(RoundOutcome::Undecided);
+            };
+            if let Some(answer) = prng.choose(&best) {
+                return Choice::Made(RoundOutcome::CopyState(answer.source()));
+            }
+            // No member has a suitable checkpoint. Forget which members' log fetches came back empty, so that
+            // a later status round tries those members again [HARD-372].
+            self.empty_fetches.clear();
+            return Choice::NoUsableSource(ahead);
         }
 
         // A cached vote that the log lacks shows that a primary is sending votes.
@@ -159,13 +166,7 @@ impl Learner {
     /// answered yet may have the log, or a newer checkpoint. After loading an older one, this replica would
     /// often have to copy the newer one too [XFER-58].
     fn waits_for_answers(&mut self, cx: &Context) -> bool {
-        if !self.more_answers_may_come(cx) {
-            return false;
-        }
-        if self.answer_wait == AnswerWait::NotBegun {
-            self.answer_wait = AnswerWait::Until(cx.now + MAX_ANSWER_WAIT);
-        }
-        self.answers_awaited_until().is_some_and(|deadline| cx.now < deadline)
+        self.more_answers_may_come(cx) && self.answer_wait.lasts(cx)
     }
 
     /// Chooses one of the `logs` that have not failed in this round.
@@ -178,9 +179,15 @@ impl Learner {
     ) -> Choice {
         let untried =
             logs.iter().copied().filter(|answer| !self.failed_logs.contains(&answer.member)).collect();
-        let Some(best) = self.silent.best_or_wait(cx, untried, self.more_answers_may_come(cx)) else {
+        let Some(mut best) = self.silent.best_or_wait(cx, untried, self.more_answers_may_come(cx)) else {
             return Choice::Made(RoundOutcome::Undecided);
         };
+        // All members were asked at once, so a later answer has come a longer way [XFER-61].
+        if cx.settings.is_new_service
+            && let Some(first_at) = best.iter().map(|answer| answer.at).min()
+        {
+            best.retain(|answer| answer.at.since(first_at) <= SAME_SITE);
+        }
         match prng.choose(&best) {
             Some(answer) => {
                 Choice::Made(RoundOutcome::FetchVotes(answer.source(), first_to_request(cx, window, answer)))
@@ -189,18 +196,18 @@ impl Learner {
         }
     }
 
-    /// Chooses a checkpoint to copy, because the members that are `ahead` no longer have the log records that
-    /// this replica needs. Prefers the newest checkpoint of those members, and otherwise takes one from any
-    /// member in `all` [HARD-379].
-    fn choose_checkpoint(
+    /// The best checkpoints to copy, if the members that are `ahead` no longer have the log records that this
+    /// replica needs. Prefers the newest checkpoint of those members, and otherwise takes one from any member
+    /// in `all` [HARD-379]. Returns `None` while the choice waits for more answers.
+    fn best_checkpoints(
         &mut self,
         cx: &Context,
-        prng: &mut Prng,
+        out: &mut Emitter,
         claims: &Claims,
         window: &LogWindow,
-        ahead: Vec<MemberStatus>,
+        ahead: &[MemberStatus],
         all: &[MemberStatus],
-    ) -> Choice {
+    ) -> Option<Vec<MemberStatus>> {
         // A member without a checkpoint reports decree 0.
         let min_decree = window.first_decree_to_fetch(cx).max(Decree(1));
         let is_usable = |answer: &MemberStatus| {
@@ -209,29 +216,50 @@ impl Learner {
             answer.log.checkpointed_decree >= min_decree && !has_failed
         };
         let chooses_among_ahead = ahead.iter().any(is_usable);
-        let pool = if chooses_among_ahead { &ahead[..] } else { all };
+        let pool = if chooses_among_ahead { ahead } else { all };
         let usable = pool.iter().copied().filter(is_usable).collect();
 
-        let Some(mut best) = self.silent.best_or_wait(cx, usable, self.more_answers_may_come(cx)) else {
-            return Choice::Made(RoundOutcome::Undecided);
-        };
+        let mut best = self.silent.best_or_wait(cx, usable, self.more_answers_may_come(cx))?;
         if !best.is_empty() && self.waits_for_answers(cx) {
-            return Choice::Made(RoundOutcome::Undecided);
+            return None;
         }
         if chooses_among_ahead {
+            best = self.nearest(cx, out, best, ahead)?;
             let newest = best.iter().map(|answer| answer.log.checkpointed_decree).max();
             best.retain(|answer| Some(answer.log.checkpointed_decree) == newest);
         }
+        Some(best)
+    }
 
-        match prng.choose(&best) {
-            Some(answer) => Choice::Made(RoundOutcome::CopyState(answer.source())),
-            None => {
-                // No member has a suitable checkpoint. Forget which members' log fetches came back empty,
-                // so that a later status round tries those members again [HARD-372].
-                self.empty_fetches.clear();
-                Choice::NoUsableSource(ahead)
-            }
+    /// Keeps the nearest of the `sources` whose checkpoint a log of a member that is `ahead` continues.
+    /// Returns `None` while their round trips are measured [XFER-61].
+    fn nearest(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        sources: Vec<MemberStatus>,
+        ahead: &[MemberStatus],
+    ) -> Option<Vec<MemberStatus>> {
+        let is_continued = |source: &MemberStatus| {
+            let next = source.log.checkpointed_decree.next();
+            ahead.iter().any(|other| other.log.min_decree_in_log <= next && self.may_have_log(other.member))
+        };
+        let mut continued: Vec<MemberStatus> = sources.iter().copied().filter(is_continued).collect();
+        if continued.len() < 2 || !continued.iter().any(|source| is_worth_measuring(cx, &source.log)) {
+            return Some(sources);
         }
+        for source in &continued {
+            self.distances.ask(cx, out, source.member, Destination::Peer(source.member));
+        }
+        let members: Vec<_> = continued.iter().map(|source| source.member).collect();
+        if !members.iter().all(|member| self.distances.is_known(*member)) && self.pong_wait.lasts(cx) {
+            return None;
+        }
+        continued.retain(|source| !self.distances.is_far(source.member, members.iter().copied()));
+        if continued.len() < members.len() {
+            RareBranch::FarSourceAvoided.reached();
+        }
+        Some(continued)
     }
 }
 

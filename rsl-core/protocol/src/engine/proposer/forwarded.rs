@@ -5,8 +5,10 @@
 use std::collections::BTreeMap;
 
 use super::Proposer;
+use super::held::HeldBatch;
 use super::queue::{encoded_len, envelope_len};
 use crate::engine::context::Context;
+use crate::engine::settings::CreditFor;
 use crate::types::MemberId;
 use crate::wire::{BatchId, Forward, Named, Placement};
 
@@ -26,6 +28,14 @@ impl ReceivedBatches {
     fn runs_of(&self, member: MemberId) -> impl Iterator<Item = (u64, &RunHistory)> {
         let entries = self.by_member_and_run.range((member, 0)..=(member, u64::MAX));
         entries.map(|(&(_, run), history)| (run, history))
+    }
+
+    /// Remembers that a batch which was received earlier is refused.
+    pub(super) fn refuse(&mut self, member: MemberId, id: BatchId) {
+        if let Some(history) = self.by_member_and_run.get_mut(&(member, id.run)) {
+            let age = u32::try_from(history.last_number - id.number).unwrap_or(u32::MAX);
+            history.refused_bits |= 1_u64.unbounded_shl(age);
+        }
     }
 }
 
@@ -69,10 +79,10 @@ impl Proposer {
     }
 
     pub(in crate::engine) fn queued_len(&self) -> u64 {
-        self.queue.len()
+        self.queue.len() + self.held.batch_bytes()
     }
 
-    /// While writes are throttled, the bytes that a batch of this primary's own writes may have. The present
+    /// While writes are throttled, the bytes that may be admitted for one vote. The present
     /// average would shrink to one request, and such votes waste a narrow link.
     pub(in crate::engine) fn throttled_batch_len(&self, cx: &Context) -> Option<u64> {
         self.is_throttled
@@ -107,10 +117,11 @@ impl Proposer {
     pub(in crate::engine) fn last_proposed(&self, member: MemberId) -> Vec<BatchId> {
         let mut last_proposed = Vec::new();
         for (run, history) in self.received_batches.runs_of(member) {
-            let first_queued =
-                self.queue.forwarded_batches().find(|batch| batch.member == member && batch.id.run == run);
-            let number = match first_queued {
-                Some(batch) => batch.id.number - 1,
+            let queued = self.queue.forwarded_batches().filter(|batch| batch.member == member);
+            let held = self.held.lanes.get(&member).into_iter().flat_map(|lane| &lane.batches);
+            let mut unproposed = queued.map(|batch| batch.id).chain(held.map(|batch| batch.id));
+            let number = match unproposed.find(|id| id.run == run) {
+                Some(id) => id.number - 1,
                 None => history.last_number,
             };
             last_proposed.push(BatchId { run, number });
@@ -133,7 +144,7 @@ impl Proposer {
         member: MemberId,
         batch: Forward,
     ) -> Option<Named> {
-        let Forward { id, requests } = batch;
+        let Forward { id, requests, timing } = batch;
         let key = (member, id.run);
         let history = self.received_batches.by_member_and_run.get(&key).copied().unwrap_or_default();
         // A duplicate is refused again if it was refused before, and is otherwise only confirmed.
@@ -152,7 +163,7 @@ impl Proposer {
 
         let envelope = envelope_len(cx.version, &self.cookie);
         let batch_len: u64 = requests.iter().map(encoded_len).sum();
-        let queued_len = self.queue.len();
+        let queued_len = self.queued_len();
         let overflows_queue = queued_len > 0 && queued_len + batch_len > cx.settings.max_cache_len;
         let exceeds_one_vote = envelope + batch_len > cx.vote_limit;
         // The primary's own requests are exempt from the queue's limit, because they were already limited on
@@ -164,6 +175,12 @@ impl Proposer {
             return Some(Named::ForwardRefused(cx.term_header(), id));
         }
 
+        if is_from_peer && cx.settings.credit != CreditFor::Nothing {
+            // The admission places, confirms or refuses the batch in this turn.
+            let batch = HeldBatch::new(cx, id, requests, batch_len, timing);
+            self.held.lanes.entry(member).or_default().push(batch);
+            return None;
+        }
         self.queue.push_batch(member, id, requests, envelope, self.batch_limit(cx));
         // `ForwardRepeated` also serves as the early confirmation of a long batch.
         let needs_confirmation = batch_len >= LONG_BATCH && is_from_peer;

@@ -75,6 +75,11 @@ impl Queue {
         self.votes.front().is_none_or(|next| !next.relinquish && next.members.is_none())
     }
 
+    /// Whether another request would be in the next vote, unless that is full.
+    pub(super) fn has_only_an_open_vote(&self) -> bool {
+        self.votes.len() <= 1 && self.votes.iter().all(|vote| !vote.closed)
+    }
+
     /// Drops the forwarded requests, which are valid for one term only. Locally submitted requests stay,
     /// because a primary that is the only voting member keeps its queue across a membership change.
     pub(super) fn drop_forwarded(&mut self) {

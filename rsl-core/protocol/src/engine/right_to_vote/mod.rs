@@ -30,7 +30,7 @@
 //! | new | Nobody has a history. A bare majority may say so only if no absent founder is known to have run. |
 //! | vouched | An operator says so. |
 //!
-//! To begin the first configuration from the empty state, a new service beyond loopback also needs the mark
+//! To begin the first configuration from the empty state, a new service also needs the mark
 //! of `rsl init` (`admission/empty_state.rs`).
 //!
 //! A member never concludes that it is in the wrong set, however many peers belong to another set. A sole

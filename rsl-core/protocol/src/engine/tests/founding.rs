@@ -43,10 +43,8 @@ fn alone_at(ip: Ipv4Addr, host: &'static str) -> Configuration {
 fn a_set_begins_when_enough_founders_are_marked() {
     for (size, marked, begins) in [(1, 0, false), (1, 1, true), (3, 0, false), (3, 1, false), (3, 2, true)] {
         let set = configuration(1..=size);
-        let founder = |member| {
-            let settings = Parameters { is_beyond_loopback: true, ..new_service(member) };
-            (member, on_empty_directory(settings, &set, signs(member <= marked)))
-        };
+        let founder =
+            |member| (member, on_empty_directory(new_service(member), &set, signs(member <= marked)));
         let mut cluster = Cluster::of((1..=size).map(founder));
         cluster.run(LONG);
         assert_eq!(cluster.primary().is_some(), begins, "{marked} marks of {size}");
@@ -67,30 +65,22 @@ fn a_waiting_founder_takes_a_late_mark() {
 }
 
 #[test]
-fn only_a_new_service_beyond_loopback_needs_the_mark() {
+fn a_new_service_needs_the_mark_at_every_address() {
     let begins = |settings, set: &Configuration| {
         let mut founder = on_empty_directory(settings, set, signs(false));
         founder.wait(LONG);
         founder.engine.is_primary()
     };
     let by_name = Ipv4Addr::UNSPECIFIED;
-    for (ip, host, is_loopback) in [
-        ([127, 0, 1, 1].into(), "", true),
-        (by_name, "LocalHost", true),
-        (by_name, "::1", true),
-        ([10, 0, 0, 1].into(), "localhost", false),
-        (by_name, "store-0", false),
-        (by_name, "fd00::1", false),
-    ] {
+    for (ip, host) in [(Ipv4Addr::LOCALHOST, ""), (by_name, "localhost"), ([10, 0, 0, 1].into(), "")] {
         let set = alone_at(ip, host);
-        assert_eq!(begins(new_service(1), &set), is_loopback, "{ip} {host}");
-        assert!(!begins(Parameters { is_beyond_loopback: true, ..new_service(1) }, &set), "it binds more");
-        assert!(begins(Parameters { is_beyond_loopback: true, ..settings(1) }, &set), "a ported service");
+        assert!(!begins(new_service(1), &set), "{ip} {host}");
+        assert!(begins(settings(1), &set), "a ported service");
     }
 }
 
 #[test]
-fn a_nearby_history_stops_a_new_service_despite_loopback_and_mark() {
+fn a_nearby_history_stops_a_new_service_despite_the_mark() {
     let set = alone_at(Ipv4Addr::LOCALHOST, "");
     let signs = FoundingSigns { nearby_history: Some("/data/old".to_owned()), ..signs(true) };
     let mut founder = on_empty_directory(new_service(1), &set, signs.clone());

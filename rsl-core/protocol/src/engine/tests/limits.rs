@@ -32,7 +32,11 @@ fn a_member_forwards_however_often_it_restarts() {
             if last.replace(ballot) == Some(ballot) {
                 break;
             }
-            let batch = Forward { id: BatchId { run, number: 1 }, requests: vec![run.to_string().into()] };
+            let batch = Forward {
+                id: BatchId { run, number: 1 },
+                requests: vec![run.to_string().into()],
+                timing: None,
+            };
             let header = header(Position { ballot, ..Position::default() }, sender);
             sent.push((sender, Message::from(Named::Forward(header, batch))));
             // All earlier batches arrive once more.

@@ -12,13 +12,13 @@ use crate::types::{Decree, Position};
 use crate::wire::{Header, Link, LogRange, Message, Vote, VoteContent};
 
 /// A vote of member 2 that is linked to `before`, when decree `chosen` had passed.
-fn linked(position: Position, before: &Vote, chosen: u64) -> Vote {
+pub(super) fn linked(position: Position, before: &Vote, chosen: u64) -> Vote {
     let header = Header { payload: chosen, ..header(position, 2) };
     Vote::with_link(header, &VoteContent::default(), Some(Link::to(before))).unwrap()
 }
 
 /// The vote that a new secondary holds.
-fn five() -> Vote {
+pub(super) fn five() -> Vote {
     vote(at(5, 3, 2), 9, "held")
 }
 

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use super::harness::*;
 
-use crate::engine::{Apply, Command, Concern, Event, Fate, Parameters, ReadToken, RequestToken, Role, Write};
+use crate::engine::{
+    Apply, Command, Concern, CreditFor, Event, Fate, Parameters, ReadToken, RequestToken, Write,
+};
 use crate::types::Position;
 use crate::wire::{Kind, Message};
 
@@ -44,9 +46,9 @@ fn forward(cluster: &mut Cluster, member: u64, token: u64, payload: impl Into<by
     let write = Write {
         payload: payload.into(),
         token: RequestToken(token),
-        until: cluster.replicas[&member].now + 60 * SECOND,
+        until: Some(cluster.replicas[&member].now + 60 * SECOND),
     };
-    notice(cluster, member, Event::Forward(vec![write]));
+    notice(cluster, member, Event::Writes(vec![write]));
 }
 
 /// Each member writes one empty vote, which proves the last request to a restore from its logs [V7-32].
@@ -250,12 +252,12 @@ fn a_resent_vote_comes_with_the_places_of_its_batches() {
     assert_eq!(cluster.replicas[&member].ended(), [(1, None), (2, None)]);
 }
 
-/// The first batch then stays open until its timeout, and looks like an overload [V7-68].
+/// The first batch then stays open until its timeout, and must not keep its place in the window [V7-68].
 #[test]
 fn a_lost_refusal_does_not_hold_back_later_writes() {
     let mut cluster = Cluster::new(3, |_, settings| {
         (settings.election_delay, settings.heartbeat_interval) = (DELAY, SECOND);
-        (settings.fast_failover, settings.limits_overload) = (true, true);
+        (settings.fast_failover, settings.credit) = (true, CreditFor::Writes);
         settings.max_vote_len = 4096;
     });
     cluster.run_until(60 * SECOND, |cluster| cluster.primary().is_some());
@@ -279,25 +281,20 @@ fn a_lost_refusal_does_not_hold_back_later_writes() {
 #[test]
 fn reads_take_a_full_turn_while_writes_are_held() {
     let (mut cluster, primary) = fast(None);
-    let member = others(primary)[0];
-    let concern = |cluster: &Cluster| cluster.replicas[&member].engine.concern(&Event::Read(ReadToken(1)));
-    let replica = cluster.replicas.get_mut(&member).unwrap();
-    replica.engine.cx.settings.limits_overload = true;
+    let concern = |cluster: &Cluster| cluster.replicas[&primary].engine.concern(&Event::Read(ReadToken(1)));
+    cluster.replicas.get_mut(&primary).unwrap().engine.cx.settings.credit = CreditFor::Writes;
     assert_eq!(concern(&cluster), Concern::Reads);
 
-    // The first write is late, because no other member can store it.
-    for other in others(member) {
+    // No credit returns, because no other member can store a write.
+    for other in others(primary) {
         cluster.replicas.get_mut(&other).unwrap().hold_disk = true;
     }
-    forward(&mut cluster, member, 1, "first");
-    let mut token = 1;
-    while !cluster.replicas[&member].engine.forwarder.holds_writes() {
+    let mut token = 0;
+    while !cluster.replicas[&primary].engine.awaits_credit() {
         token += 1;
         assert!(token < 100, "no write is held");
-        cluster.run(SECOND / 10);
-        forward(&mut cluster, member, token, token.to_string());
+        forward(&mut cluster, primary, token, token.to_string());
     }
-    assert_eq!(cluster.replicas[&member].engine.role(), Role::Secondary);
     assert_eq!(concern(&cluster), Concern::Everything);
 }
 

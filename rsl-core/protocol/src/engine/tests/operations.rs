@@ -9,7 +9,7 @@ use crate::engine::handover::spread_primary;
 use crate::engine::{Absence, CheckpointInfo, Command, Effect, Event, FetchOutcome, Report, Role, Unready};
 use crate::format::Record;
 use crate::types::{Ballot, Configuration, Decree, MemberSet, Position};
-use crate::wire::{Kind, Message, Named, StatusResponse};
+use crate::wire::{Header, Kind, Message, Named, StatusResponse};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -199,12 +199,13 @@ fn spreading_does_not_undo_a_transfer() {
     cluster.run(SECOND);
     // It is not pinned by its own request: it would yield to a new member with a higher hash.
     let engine = &mut cluster.replicas.get_mut(&preferred).unwrap().engine;
-    assert!(!engine.handover.yields_to_preferred(&engine.cx));
+    let request = Header { member: id(preferred % 3 + 1), payload: 0, ..engine.cx.term_header() };
+    assert!(!engine.handover.claims.yields_to(&engine.cx, &request));
     let (members, mut others) =
         (engine.cx.configuration.members.clone(), (*engine.cx.configuration.members).clone());
     others.nodes.retain(|node| node.id != id(preferred));
     engine.cx.configuration.members = Arc::new(others);
-    assert!(engine.handover.yields_to_preferred(&engine.cx));
+    assert!(engine.handover.claims.yields_to(&engine.cx, &request));
     engine.cx.configuration.members = members;
     let named = preferred % 3 + 1;
     cluster.replicas.get_mut(&preferred).unwrap().queued.push(Event::HandOver(id(named)));

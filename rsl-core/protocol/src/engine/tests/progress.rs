@@ -341,8 +341,9 @@ fn a_new_connection_gets_what_is_not_answered() {
 fn a_forwarded_request_is_repeated_on_a_new_connection_and_never_on_one_that_moves() {
     let (mut cluster, primary, others) = new_service(3, true);
     let replica = member(&mut cluster, others[0]);
-    let write = Write { payload: "long".into(), token: RequestToken(1), until: replica.now + 60 * SECOND };
-    replica.give(vec![Event::Forward(vec![write])]);
+    let write =
+        Write { payload: "long".into(), token: RequestToken(1), until: Some(replica.now + 60 * SECOND) };
+    replica.give(vec![Event::Writes(vec![write])]);
     let forwards = |replica: &mut TestReplica| {
         kinds_to(replica, primary).iter().filter(|kind| **kind == Kind::Forward).count()
     };

@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use super::harness::{TestReplica, at, ballot, header, link, origin, prepare, vote};
 use crate::engine::{
-    AbortReason, Apply, ChangeToken, Command, Event, Report, Request, RequestToken, Role, StopReason,
+    AbortReason, Apply, ChangeToken, Command, CreditFor, Event, Report, Request, RequestToken, Role,
+    StopReason,
 };
 use crate::format::Record;
 use crate::types::{Decree, Instant};
@@ -132,6 +133,20 @@ fn draining_ends_requests_and_heartbeats() {
     replica.command(Command::AttemptPromotion);
     replica.receive(2, super::harness::status_response(at(6, 4, 1), at(6, 4, 1), 2, 0));
     assert_eq!(replica.engine.role(), Role::Secondary);
+}
+
+/// [PROTO-99] [V7-68]
+#[test]
+fn the_last_request_and_those_before_it_wait_for_no_credit() {
+    let mut replica = TestReplica::primary(|settings| settings.credit = CreditFor::AllRequests);
+    replica.replicate(1, "proposed");
+    replica.replicate(2, "held");
+    assert!(replica.engine.holds_own_writes());
+    replica.command(Command::Replicate(vec![Request { last_decree: true, ..request(3, b"last") }]));
+    replica.replicate(4, "late");
+    assert!(!replica.engine.holds_own_writes());
+    (6..=8).for_each(|decree| replica.receive(2, accepted(decree, 2)));
+    assert_eq!(replica.ended(), [(4, Some(AbortReason::ShuttingDown)), (1, None), (2, None), (3, None)]);
 }
 
 /// A vote is sent while it is logged. The replica counts itself when the record is durable [PROTO-27] O4,

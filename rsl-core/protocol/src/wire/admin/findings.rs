@@ -29,15 +29,28 @@ pub struct Findings {
     pub knows_position: bool,
     /// True if the timestamp of the last applied entry is well ahead of the clocks of a majority.
     pub is_time_ahead: bool,
-    /// The version and commit of the replica's library. Empty if the answer ends before it.
+    /// The version and commit of the replica's library.
     pub release: String,
+    /// The fingerprints of the secrets that the replica accepts, with the one that it presents first. Empty
+    /// without a secret, and from release 2.0.0.
+    pub secrets: Vec<u32>,
+    /// The replica's setting `lead_priority`, unless that has its default [V7-71].
+    pub lead_priority: Option<u32>,
 }
 
 /// The fields of `ServiceReport` that are not encoded with the report, because other fields have their fixed
-/// places directly after it. They follow at the end of the answer, except `digest_took` and `has_way_back`,
-/// which tools do not get.
-const LATER_FIELDS: &[&str] =
-    &["state", "digest_took", "checked", "failed_digest", "max_set_version", "has_way_back"];
+/// places directly after it. They follow at the end of the answer, but tools get only `state`, `checked`,
+/// `failed_digest` and `max_set_version`.
+const LATER_FIELDS: &[&str] = &[
+    "state",
+    "digest_took",
+    "checked",
+    "failed_digest",
+    "max_set_version",
+    "has_way_back",
+    "max_by_order",
+    "ordered_version",
+];
 
 impl Findings {
     pub(super) fn put(&self, out: &mut BytesMut) {
@@ -56,14 +69,24 @@ impl Findings {
         }
         put_text(&self.release, out);
 
-        // The `LATER_FIELDS`. The answer ends here if the report has no `state`.
-        if let Some(report) = &self.service
-            && report.state.is_some()
-        {
-            report.state.put(out);
-            report.checked.put(out);
-            report.failed_digest.put(out);
-            report.max_set_version.put(out);
+        // The `LATER_FIELDS`, the secrets and the priority. The answer ends where nothing more is to be said.
+        let secrets = Some(self.secrets.clone()).filter(|secrets| !secrets.is_empty());
+        let reaches_secrets = secrets.is_some() || self.lead_priority.is_some();
+        if let Some(report) = &self.service {
+            if report.state.is_some() || reaches_secrets {
+                report.state.put(out);
+            }
+            if report.state.is_some() {
+                report.checked.put(out);
+                report.failed_digest.put(out);
+                report.max_set_version.put(out);
+            }
+        }
+        if reaches_secrets {
+            secrets.put(out);
+        }
+        if self.lead_priority.is_some() {
+            self.lead_priority.put(out);
         }
     }
 
@@ -75,10 +98,11 @@ impl Findings {
             has_stopped: Field::read(reader)?,
             is_under_repair: Field::read(reader)?,
             service: read_report(reader)?,
-            // The following fields are optional, so the tool can still tell that a member is too old.
-            knows_position: Field::read(reader).unwrap_or_default(),
-            is_time_ahead: Field::read(reader).unwrap_or_default(),
-            release: read_text(reader).unwrap_or_default(),
+            knows_position: Field::read(reader)?,
+            is_time_ahead: Field::read(reader)?,
+            release: read_text(reader)?,
+            secrets: Vec::new(),
+            lead_priority: None,
         };
         // The `LATER_FIELDS` are `Option`s, which decode as `None` if the answer has ended.
         if let Some(report) = &mut findings.service {
@@ -89,6 +113,8 @@ impl Findings {
                 report.max_set_version = Field::read(reader)?;
             }
         }
+        findings.secrets = Option::read(reader)?.unwrap_or_default();
+        findings.lead_priority = Field::read(reader)?;
         Ok(findings)
     }
 }

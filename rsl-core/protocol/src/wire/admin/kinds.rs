@@ -23,6 +23,7 @@ pub(super) mod request {
     pub(in crate::wire::admin) const RESUME: u8 = 19;
     pub(in crate::wire::admin) const CANCEL: u8 = 20;
     pub(in crate::wire::admin) const CHOOSE_STATE: u8 = 21;
+    pub(in crate::wire::admin) const FINISH_UPGRADE: u8 = 22;
     pub(in crate::wire::admin) const UNCHECKED_BACKUP: u8 = 30;
     pub(in crate::wire::admin) const WRITTEN_BYTES: u8 = 31;
     pub(in crate::wire::admin) const OWN_MOVE: u8 = 32;

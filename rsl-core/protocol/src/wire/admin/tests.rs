@@ -17,13 +17,14 @@ fn round_trip<T: PartialEq + std::fmt::Debug>(
 
 /// [XFER-52]
 #[test]
-fn a_copy_begins_with_the_bytes_of_its_short_form() {
-    for (at_least, earlier) in [(Some(Decree(9)), Request::State(Decree(9))), (None, Request::Backup)] {
-        let bytes = Request::copy(at_least, Duration::from_secs(5), true).encode().unwrap();
-        assert_eq!(Request::decode(&bytes), Ok(Request::Copy { at_least, pause_ms: 1250, is_spare: true }));
-        assert!(Request::decode(&bytes.slice(..bytes.len() - 1)).is_err());
-        assert_eq!(bytes[HEAD..], [&earlier.encode().unwrap()[HEAD..], &[0xE2, 4, 0, 0, 1]].concat());
+fn a_copy_is_refused_without_its_pause() {
+    for at_least in [Some(Decree(9)), None] {
+        let copy = Request::copy(at_least, Duration::from_secs(5), true);
+        assert_eq!(copy, Request::Copy { at_least, pause_ms: 1250, is_spare: true });
+        round_trip(&copy, &copy.encode().unwrap(), Request::decode);
     }
+    assert!(Request::decode(&empty_frame(request::BACKUP).unwrap()).is_err());
+    assert!(Request::decode(&field_frame(request::STATE, &Decree(9)).unwrap()).is_err());
 }
 
 /// [V7-63]
@@ -66,13 +67,12 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
         Request::Describe,
         Request::Transfer(id),
         Request::Checkpoint(Decree(9)),
-        Request::State(Decree(9)),
-        Request::Backup,
         Request::CopyCheckpoint(Decree(9)),
         Request::Findings,
         Request::Check,
         Request::TakeState(id),
         Request::ResetTime,
+        Request::FinishUpgrade,
         Request::ChooseState,
         Request::Wanted,
         Request::Resume(9),
@@ -107,6 +107,7 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
         leadership(None),
         leadership(Some(Ballot::new(3, id))),
         Answer::Description(Box::new(description)),
+        Answer::Findings(Box::default()),
         Answer::Done,
         Answer::NotPrimary,
         Answer::Failed("é".into()),
@@ -133,6 +134,19 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
     assert_eq!(Answer::decode(&findings.encode().unwrap()), Ok(findings));
     assert!(size(b"RSLADMIN\x01\x10\0\0", 4096).is_err());
     assert!(size(b"RSLADMIX\x01\0\0\0", 4096).is_err());
+}
+
+/// [V7-71]
+#[test]
+fn findings_have_a_priority_with_or_without_what_precedes_it() {
+    for service in [None, Some(ServiceReport::default())] {
+        for secrets in [vec![], vec![7]] {
+            let service = service.clone();
+            let findings = Findings { service, secrets, lead_priority: Some(0), ..Findings::default() };
+            let answer = Answer::Findings(Box::new(findings));
+            assert_eq!(Answer::decode(&answer.encode().unwrap()), Ok(answer));
+        }
+    }
 }
 
 #[test]

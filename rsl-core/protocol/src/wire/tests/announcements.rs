@@ -5,8 +5,9 @@ use std::net::Ipv4Addr;
 use bytes::Bytes;
 
 use super::{ballot, extended, patched, smallest_messages};
-use crate::types::{Decree, DirectoryId, ProtocolVersion, SetClaim, SetId, SetProposal};
-use crate::wire::{Announcement, LaneAddress, Message, checksum};
+use crate::format::Past;
+use crate::types::{DirectoryId, MemberId, ProtocolVersion, SetClaim, SetId, SetProposal};
+use crate::wire::{Announcement, LaneAddress, Message, Release, VotingStatus, checksum};
 
 fn announcement() -> Announcement {
     let directory = DirectoryId::from_bytes([0xD1; 16]).unwrap();
@@ -59,7 +60,7 @@ fn the_layout_of_the_trailer() {
     let mut expected = b"RSLHELLO".to_vec();
     expected.extend(161_u16.to_le_bytes());
     expected.extend(6_u16.to_le_bytes());
-    expected.extend((Announcement::LINKS | Announcement::OPERATIONS).to_le_bytes());
+    expected.extend(announcement().features.to_le_bytes());
     expected.extend(0x1122_3344_5566_7788_u64.to_le_bytes());
     expected.extend([0xD1; 16]);
     expected.extend([0x5E; 32]);
@@ -102,18 +103,64 @@ fn damaged_trailers_are_no_trailers() {
     let mut without_directory = whole.clone();
     without_directory[28..44].fill(0);
     assert_eq!(found(&resealed(without_directory)), None);
-    let with_passed = Announcement { passed: Some(Decree(9)), ..announcement() };
-    let mut longer = with_passed.encode().to_vec();
-    assert_eq!((longer.len(), found(&longer)), (169, Some(with_passed)));
+    // Release 2.0.0 sends this: a decree in the place of the filler, and nothing after it.
+    let mut longer = whole.clone();
+    longer.splice(153..153, 9_u64.to_le_bytes());
+    longer[8..10].copy_from_slice(&169_u16.to_le_bytes());
+    assert_eq!(found(&resealed(longer.clone())), Some(announcement()));
     longer.splice(161..161, *b"new fields");
     longer[8..10].copy_from_slice(&179_u16.to_le_bytes());
     let longer = resealed(longer);
-    assert_eq!(found(&longer), Some(with_passed));
-    assert_eq!(found(&[&longer[..], b"more"].concat()), Some(with_passed));
+    assert_eq!(found(&longer), Some(announcement()));
+    assert_eq!(found(&[&longer[..], b"more"].concat()), Some(announcement()));
     assert_eq!(Announcement::find(message, &Bytes::new()), None);
-    for passed in [None, Some(Decree(9))] {
-        let with_lane = Announcement { passed, lane: Some(LaneAddress([7; 32])), ..announcement() };
-        let whole = with_lane.encode();
-        assert_eq!((whole.len(), found(&whole)), (201, Some(with_lane)));
-    }
+    let with_lane = announcement().with_lane(Some(LaneAddress([7; 32])));
+    let whole = with_lane.encode();
+    assert_eq!((whole.len(), found(&whole)), (201, Some(with_lane)));
+}
+
+/// [V7-1]
+#[test]
+fn the_features_name_the_release() {
+    let Release::Numbered(major, minor) = Release::of(announcement().features) else { panic!("legacy") };
+    assert!(env!("CARGO_PKG_VERSION").starts_with(&format!("{major}.{minor}.")));
+
+    // The third has all bits that 2.0.0 can send. The last has bits that a later release may use.
+    let releases = [0, 0x1F9, 0x1FF, 0x739, 0x2_0739, 0x939, 0xFFFF_FF39].map(Release::of);
+    let numbers = [(2, 0), (2, 0), (3, 0), (3, 2), (4, 0), (127, 255)];
+    assert_eq!(releases[0], Release::Legacy);
+    assert_eq!(releases[1..], numbers.map(|(major, minor)| Release::Numbered(major, minor)));
+    assert!(releases.is_sorted());
+    assert_eq!(Release::Numbered(3, 2).bits(), 0x2_0600);
+}
+
+/// [V7-56]
+#[test]
+fn a_directory_remembers_the_major_number() {
+    let member = MemberId::from_number(1);
+    let past = Past { releases: Past::releases_of([(member, 0x2_0739)]), ..Past::default() };
+    assert_eq!(past.features_of(member).map(Release::of), Some(Release::Numbered(3, 0)));
+    assert!(!Past { highest_ballot: Some(1), ..past }.has_legacy_member());
+}
+
+/// The decoder of 2.0.0 takes any 32 bits as the features, and then only tests single bits. So it accepts a
+/// trailer that differs from its own in no other place, and in none of those bits [V7-1].
+#[test]
+fn release_2_0_0_finds_no_difference_from_its_own_trailer() {
+    const TESTED_BITS: u32 = 1 | 2 | 4 | 8 | 16 | 32 | 256;
+    // What that release encodes for the same sender.
+    const ITS_OWN: &str = "\
+        52534c48454c4c4fb9000600f9010000000000008877665544332211d1d1d1d1d1d1d1d1d1d1d1d1d1d1d1d15e5e5e5e\
+        5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e5e0107000000723100000000000000000000000000\
+        000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000\
+        000a000001204e214effffffffffffffffffffffffffffffff000000000000000080767dd9485042de";
+    let voting_status = Some(VotingStatus::InDoubt);
+    let mut trailer = Announcement { voting_status, ..announcement() }.encode().to_vec();
+    assert_eq!(resealed(trailer.clone()), trailer);
+
+    let features = u32::from_le_bytes(trailer[12..16].try_into().unwrap());
+    let as_tested = features & TESTED_BITS | 64 | 128;
+    trailer[12..16].copy_from_slice(&as_tested.to_le_bytes());
+    let digits: String = resealed(trailer).iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(digits, ITS_OWN);
 }

@@ -45,8 +45,8 @@ fn parcels() -> Vec<(Named, Prepare)> {
         (Named::HeartbeatResponse(from, response), carrier(2, &[9, 3, 1000, 1, 8], b"\0\0")),
         (Named::Chosen(from, chosen), carrier(3, &[3], b"")),
         (
-            Named::Forward(from, Forward { id, requests: requests(&["a", "bc"]) }),
-            carrier(4, &[5, 6, 2, 1], b"a\x02\0\0\0\0\0\0\0bc"),
+            Named::Forward(from, Forward { id, requests: requests(&["a", "bc"]), timing: None }),
+            carrier(4, &[5, 6, 2, 1], b"a\x02\0\0\0\0\0\0\0bc\0"),
         ),
         (
             Named::ForwardPlaced(from, Placement { decree: chosen, batches: vec![(id, 4)] }),
@@ -126,13 +126,13 @@ fn own_messages() -> Vec<(Named, Message)> {
         (holds(Some(Doubt { run: 9, has_history: false })), response(inquiry, 9, 16)),
         (holds(Some(Doubt { run: 9, has_history: true })), response(inquiry, 9, 17)),
         (Named::Receipt(sender(), ()), Message::Prepare(carrier(8, &[], b""))),
-        (Named::Summary(sender(), summary), Message::Prepare(carrier(9, &[1, 2, 3, 1, 4, 5, 6], &[0; 3]))),
+        (Named::Summary(sender(), summary), Message::Prepare(carrier(9, &[1, 2, 3, 1, 4, 5, 6], &[0; 5]))),
         (Named::Reminder(sender(), reminder), Message::Prepare(carrier(10, &[1, 2, 3], &[0; 5]))),
         (
             Named::ForwardsEnded(sender(), vec![BatchId { run: 5, number: 6 }]),
             Message::Prepare(carrier(11, &[1, 5, 6], b"")),
         ),
-        (Named::ServiceReport(sender(), report.clone()), Message::Prepare(carrier(12, &reported, &[0; 10]))),
+        (Named::ServiceReport(sender(), report.clone()), Message::Prepare(carrier(12, &reported, &[0; 12]))),
         (
             Named::ServiceAnswer(
                 sender(),
@@ -142,6 +142,8 @@ fn own_messages() -> Vec<(Named, Message)> {
                     checked: Some(crate::wire::Checked::Contradicted),
                     max_set_version: Some(5),
                     has_way_back: Some(true),
+                    max_by_order: Some(6),
+                    ordered_version: Some(7),
                     ..report
                 },
             ),
@@ -154,6 +156,8 @@ fn own_messages() -> Vec<(Named, Message)> {
                     b"\0\x01\x03\0\0\0\0\0\0\0\x01\x04\0\0\0\0\0\0\0\0",
                     b"\x01\x05\0\0\0\0\0\0\0",
                     b"\x01\x01\0\0\0\0\0\0\0",
+                    b"\x01\x06\0\0\0\0\0\0\0",
+                    b"\x01\x07\0\0\0\0\0\0\0",
                 ]
                 .concat(),
             )),
@@ -169,6 +173,8 @@ fn own_messages() -> Vec<(Named, Message)> {
             Named::Successor(sender(), "7".parse().unwrap()),
             Message::Prepare(carrier(15, &[u64::from(b'7'), 0, 0, 0, 0, 0, 0, 0], b"")),
         ),
+        (Named::Ping(sender(), Instant(7)), Message::Prepare(carrier(16, &[7], b""))),
+        (Named::Pong(sender(), Instant(7)), Message::Prepare(carrier(17, &[7], b""))),
         (Named::Unknown(carrier(0, &[], b"")), Message::Prepare(carrier(0, &[], b""))),
     ];
     all.extend(parcels().into_iter().map(|(named, carrier)| (named, Message::Prepare(carrier))));
@@ -191,9 +197,13 @@ fn every_kind_has_its_name_and_keeps_its_bytes() {
         );
         assert_eq!(&Named::from(envelope.clone()), named);
         assert_eq!(envelope.kind(), named.kind());
-        // A replica that knows only the envelope judges a connection by it, and gets no reminders.
+        // A replica that knows only the envelope judges a connection by it, and gets no reminders or pings.
         let is_judged_alike = named.traits().is_answer == envelope.traits().is_answer;
-        assert!(is_judged_alike || matches!(named.kind(), Kind::Reminder | Kind::ServiceAnswer), "{named:?}");
+        assert!(
+            is_judged_alike
+                || matches!(named.kind(), Kind::Reminder | Kind::ServiceAnswer | Kind::Ping | Kind::Pong),
+            "{named:?}"
+        );
     }
     let seen: BTreeSet<Kind> = all.iter().map(|(named, _)| named.kind()).collect();
     assert_eq!(Vec::from_iter(seen), Kind::ALL);
@@ -218,8 +228,12 @@ fn a_parcel_arrives_whole_or_not_at_all() {
     for (named, whole) in parcels() {
         assert!(parcel::is_carrier(&whole));
         assert_eq!(Named::from(Message::Prepare(whole.clone())), named);
-        // The answer to a heartbeat ends with two optional fields.
-        let least = whole.cookie.len() - if matches!(named, Named::HeartbeatResponse(..)) { 2 } else { 0 };
+        let optional_fields = match named {
+            Named::HeartbeatResponse(..) => 2,
+            Named::Forward(..) => 1,
+            _ => 0,
+        };
+        let least = whole.cookie.len() - optional_fields;
         assert_eq!(
             Named::from(Message::Prepare(Prepare { cookie: whole.cookie.slice(..least), ..whole })),
             named

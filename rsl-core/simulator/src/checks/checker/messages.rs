@@ -34,6 +34,8 @@ impl Checker {
             | Named::Successor(..)
             | Named::ServiceReport(..)
             | Named::ServiceAnswer(..)
+            | Named::Ping(..)
+            | Named::Pong(..)
             | Named::Receipt(..) => Ok(()),
             _ => self.sent_by_role(node, message),
         }

@@ -10,7 +10,7 @@ use crate::checks::checker::Violation;
 use crate::checks::excuses::Excuse;
 use crate::checks::soundness::{Soundness, nodes_of};
 use crate::checks::written::Written;
-use crate::plan::{Step, member, member_set, node};
+use crate::plan::{Step, member};
 use crate::world::app::SAVE;
 use crate::world::disk::{Crash, SimDisk};
 use crate::world::{Check, Event, FIRST_SET, World};
@@ -82,17 +82,25 @@ impl World<'_> {
             Step::ReplaceAll(ref hosts) => {
                 self.put_to_use(hosts);
                 let pause = self.rng.millis(0, 1_000);
-                let nodes = member_set(hosts.iter().copied()).nodes.clone();
+                let nodes = self.plan.list_of(hosts.iter().copied()).nodes.clone();
                 self.after(pause, Event::Wish(Edit::Set(nodes), None));
             }
             Step::EndTwin => return Ok(self.retire_twin()),
+            // The settings refuse such a list before any start.
+            Step::Newcomer { ref list, .. } | Step::Relist { ref list, .. }
+                if self.plan.list_of(list.iter().copied()).verify_witnesses().is_err() =>
+            {
+                return Ok(false);
+            }
             Step::Newcomer { host, .. } if self.nodes[host].is_used => return Ok(false),
             Step::Newcomer { host, ref list } => {
                 self.nodes[host].is_used = true;
-                self.restart_with(host, member_set(list.iter().copied()))?;
+                self.restart_with(host, self.plan.list_of(list.iter().copied()))?;
             }
             Step::Relist { host, .. } if !self.nodes[host].is_used => return Ok(false),
-            Step::Relist { host, ref list } => self.restart_with(host, member_set(list.iter().copied()))?,
+            Step::Relist { host, ref list } => {
+                self.restart_with(host, self.plan.list_of(list.iter().copied()))?
+            }
             Step::CorrectList(host) => return self.correct_list(host),
             Step::Snapshot { host, number, pause } => self.take_snapshot(host, number, pause),
             Step::PutBack { number } => {
@@ -196,9 +204,9 @@ impl World<'_> {
 
         // The twin's list is that of the set, with the twin's own address.
         let address = if has_same_ip {
-            Node { rsl_port: 24_100, ..node(of) }
+            Node { rsl_port: 24_100, ..self.plan.entry_of(of) }
         } else {
-            Node { ip: Ipv4Addr::new(10, 0, 2, 1), ..node(of) }
+            Node { ip: Ipv4Addr::new(10, 0, 2, 1), ..self.plan.entry_of(of) }
         };
         own.ip = address.ip;
         own.rsl_port = address.rsl_port;

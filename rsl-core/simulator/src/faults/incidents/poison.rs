@@ -123,9 +123,9 @@ impl World<'_> {
     /// Stops the other members until the command is skipped. The manual allows that only if the remaining
     /// ones are a majority.
     fn leave_out_all_but(&mut self, remaining: &[usize]) {
-        if self.has_majority(|node| remaining.contains(&node)) {
+        if self.has_majority(|node| remaining.contains(&node) || self.is_witness(node)) {
             self.incident_state.left_out =
-                (0..self.plan.initial).filter(|node| !remaining.contains(node)).collect();
+                self.plan.full_founders().filter(|node| !remaining.contains(node)).collect();
         }
         // An absent member does not restart by itself.
         self.absent.clone_from(&self.incident_state.left_out);
@@ -182,12 +182,11 @@ impl World<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::Profile;
+    use crate::plan::{Plan, Profile};
 
     #[test]
     fn another_build_ends_the_wait_for_a_member_that_refuses_its_checkpoint_after_the_skip() {
-        let outcome = crate::simulate(33_011_450, Profile::Swarm, None);
-        assert_eq!(outcome.violation, None);
-        assert!(outcome.excuses.contains(Excuse::RefusedCheckpoint));
+        let plan = Plan { seed: 20, ..Plan::at_one_site(33_011_450, Profile::Swarm) };
+        crate::reach_outcome(&plan, |outcome, _| outcome.excuses.contains(Excuse::RefusedCheckpoint));
     }
 }

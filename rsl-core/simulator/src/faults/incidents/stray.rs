@@ -68,7 +68,7 @@ impl World<'_> {
     /// Inspects all members, in the order of their nodes. `None` while one of them is down.
     fn inspect_members(&self, position: Position) -> Option<Vec<Member>> {
         let mut members = Vec::new();
-        for (node, process) in self.founder_processes().enumerate() {
+        for (node, process) in self.plan.full_founders().zip(self.founder_processes()) {
             let process = process?;
             members.push(Member {
                 node,
@@ -99,7 +99,7 @@ impl World<'_> {
             self.order(target.node, Order::TakeState(member(source.node)));
         } else {
             // All members contradict the log, so the operator declares the state of the first one right.
-            self.order(0, Order::ChooseState);
+            self.order(members[0].node, Order::ChooseState);
         }
     }
 
@@ -122,8 +122,8 @@ impl World<'_> {
     /// and all others have stopped or applied less. They may need its checkpoint to catch up. The help of
     /// `rsl take-state` says to use `rsl choose-state` after such a timeout.
     fn withdraw_hopeless_repair(&mut self, members: &[Member], node: usize) {
-        let has_no_state_for_it =
-            |other: &Member| other.has_stopped || other.finished < members[node].finished;
+        let finished = members.iter().find(|own| own.node == node).map(|own| own.finished);
+        let has_no_state_for_it = |other: &Member| other.has_stopped || Some(other.finished) < finished;
         let has_no_source = members.iter().filter(|other| other.node != node).all(has_no_state_for_it);
         if self.incident_state.is_calm && has_no_source && self.serving_primaries().is_empty() {
             self.order(node, Order::ChooseState);

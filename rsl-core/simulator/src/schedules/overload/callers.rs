@@ -9,8 +9,9 @@ use crate::plan::Plan;
 use crate::schedules::SECOND;
 use crate::trace::Trace;
 use crate::world::World;
-use rsl_core_node::replicated::Time;
-use rsl_core_protocol::engine::Role;
+
+/// The timeout of an [`Offer`] whose callers write at the leader, wherever that is.
+pub(super) const NO_TIMEOUT: Duration = Duration::MAX;
 
 /// Sets of three with the defaults of a new service, and no clients of their own.
 pub(super) fn plans() -> impl Iterator<Item = Plan> {
@@ -77,12 +78,19 @@ impl Callers {
         [primary, (primary + 1) % 3, (primary + 2) % 3]
     }
 
-    /// Whether a member follows the primary, and knows enough clocks to stamp a write.
-    pub(super) fn can_forward(&self, node: usize) -> bool {
-        self.world.process_at(node).is_some_and(|process| {
-            let time = process.state.service.time(Time::default(), process.clock.shows(self.world.now));
-            process.node.status().role == Role::Secondary && time.is_some()
-        })
+    /// Runs until `is_done` holds, and returns how long that has taken, with the outcomes.
+    #[track_caller]
+    pub(super) fn run_until(
+        &mut self,
+        offers: &[Offer],
+        is_done: impl Fn(&World<'_>) -> bool,
+    ) -> (Duration, Tally) {
+        let began_at = self.world.now;
+        while !is_done(&self.world) {
+            assert!(self.world.now < began_at + SECOND * 120, "seed {}", self.world.plan.seed);
+            self.tally = self.run(SECOND / 4, offers);
+        }
+        (self.world.now.since(began_at), std::mem::take(&mut self.tally))
     }
 
     pub(super) fn run(&mut self, lasts: Duration, offers: &[Offer]) -> Tally {
@@ -115,13 +123,21 @@ impl Callers {
 
     /// Begins one attempt. A member that is down has no callers.
     pub(super) fn write(&mut self, offer: Offer) {
+        if offer.timeout == NO_TIMEOUT {
+            return self.write_at_leader(offer, self.command.cost);
+        }
         let Some(pid) = self.world.pid_of(offer.node) else { return };
         self.calls.write(&mut self.world, pid, offer, (self.command, offer.timeout)).unwrap();
     }
 
     /// Begins a write without a timeout, which counts for the member of `offer`.
     pub(super) fn write_at_leader(&mut self, offer: Offer, cost: Duration) {
-        self.calls.write_many(&mut self.world, offer, &[Command { cost, ..self.command }]).unwrap();
+        let command = Command { cost, ..self.command };
+        if self.world.plan.service.is_replicated {
+            self.calls.write_many(&mut self.world, offer, &[command]).unwrap();
+        } else {
+            self.calls.replicate(&mut self.world, offer, command).unwrap();
+        }
     }
 
     fn count_ended(&mut self) {

@@ -103,6 +103,7 @@ impl Plan {
             ..self.clone()
         };
         plan.node.spreads_primaries = false;
+        plan.sites.priorities.clear();
         // Only those votes show that the primary is alive, so they must come well within the election delay.
         plan.settings.heartbeat_interval =
             plan.settings.heartbeat_interval.min(plan.settings.election_delay / 3);

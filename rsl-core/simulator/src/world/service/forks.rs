@@ -76,15 +76,6 @@ impl Forks {
         found.ok_or_else(|| Violation::new("unknown state", format!("nobody had {state:?} before {end}")))
     }
 
-    /// The audit of a member with this state and next position, and the position of that state in the audit.
-    pub(super) fn audit_at(&self, state: StateId, next: Position) -> Result<(&Audit, Position), Violation> {
-        if !self.are_allowed {
-            return Ok((&self.branches[0].audit, next));
-        }
-        let (branch, last) = self.origin(state, next.decree.next())?;
-        Ok((&branch.audit, Position { decree: last.next(), index: 0 }))
-    }
-
     /// Records the execution of a decree, and returns the history that it belongs to.
     pub(super) fn follow(
         &mut self,

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core_node::replicated::{
-    Alarm, Callers, Clients, Core, CoreHost, Create, Done, DueDigest, Ended, Rules, Snapshot, Time, load_head,
+    Alarm, Callers, Clients, Core, CoreHost, Create, Done, DueDigest, Ended, Rules, SavedHead, Snapshot, Time,
 };
 use rsl_core_node::{Proof, ServiceState};
 use rsl_core_protocol::types::{Decree, Instant, SetId};
@@ -35,7 +35,7 @@ use costs::ApplyClock;
 pub(crate) use costs::{Costs, costly_payload};
 use forks::StateId;
 pub(crate) use population::{
-    Admission, Population, WriteAttempt, YEAR, is_of_library, payload_of, with_payload,
+    Encoded, Population, WriteAttempt, YEAR, is_of_library, payload_of, with_payload,
 };
 pub(crate) use store::Store;
 use subscriber::Subscriber;
@@ -54,7 +54,7 @@ pub(crate) struct Executed {
     pub(crate) error: Option<Ended>,
     /// The decree has asked for this digest.
     pub(crate) due_digest: Option<DueDigest>,
-    /// Whether each request is a write with a timeout that was submitted at this member.
+    /// Whether each request was submitted at this member.
     are_own: Vec<bool>,
     /// The outcomes that the core has not released yet.
     held: Vec<Done<Vec<u8>>>,
@@ -348,12 +348,12 @@ impl Service {
 /// The digest of the service that has saved these bytes. `None` if the bytes are damaged, or the state is
 /// spoiled and must not be.
 pub(crate) fn digest_of_saved(from: &mut dyn Read, may_be_spoiled: bool) -> Option<[u64; 4]> {
-    let (rules, clients, time) = load_head(from).ok()?;
-    let data = Data::load(from, u32::MAX).ok()?;
+    let head = SavedHead::load(u32::MAX, from).ok()?;
+    let data = head.read_state(from, |from| Data::load(from, u32::MAX)).ok()?;
     if data.is_spoiled && !may_be_spoiled {
         return None;
     }
-    Some(digest(&data, time, &rules, &clients))
+    Some(digest(&data, head.time, &head.rules, &head.clients))
 }
 
 fn digest(data: &Data, time: Time, rules: &Rules, clients: &Clients) -> [u64; 4] {

@@ -5,18 +5,20 @@
 //! by its bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rsl_core_node::Early;
 use rsl_core_node::replicated::{
-    Basis, DigestRecord, Done, Failure, KEY_COST, Key, Kind, Next, Position, Request, RequestId, Retries,
-    Submission, Time, TooEarly,
+    DigestRecord, Done, Failure, KEY_COST, Key, Kind, Next, Position, Request, RequestId, Retries, Time,
+    TooEarly,
 };
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::{Vote, checksum};
 
 use super::application::is_of_spoiled_state;
-use super::audit::{Audit, Check, fingerprint};
+use super::audit::{Audit, Check};
 use super::build::needed_version;
 use super::forks::Forks;
 use super::{Executed, POISON, STRAY, Service, without_version};
@@ -63,10 +65,10 @@ pub(crate) fn payload_of(request: &[u8]) -> &[u8] {
     Request::parse(request).map_or(request, |request| request.command)
 }
 
-/// The agreed digest that a request records, if any. The digest of an older build does not count.
+/// The agreed digest that a request records, if any. An objection or a tie does not count.
 fn agreed_digest_in(request: &[u8]) -> Option<DigestRecord> {
     match Request::parse(request).ok()?.kind {
-        Kind::Digest(record) if !matches!(record.basis, Basis::OlderBuild(_)) => Some(record),
+        Kind::Digest(record) if record.basis.decides() => Some(record),
         _ => None,
     }
 }
@@ -75,8 +77,7 @@ fn agreed_digest_in(request: &[u8]) -> Option<DigestRecord> {
 #[derive(Clone, Copy)]
 pub(crate) struct WriteAttempt<'a> {
     pub(crate) service: &'a Service,
-    /// What [`Population::admit`] has returned.
-    pub(crate) time: Time,
+    pub(crate) admission: Admission,
     pub(crate) now: Instant,
     /// The node and the reading of its monotonic clock. `None` if the service runs without a node.
     pub(crate) member: Option<(usize, Instant)>,
@@ -84,11 +85,41 @@ pub(crate) struct WriteAttempt<'a> {
 }
 
 /// Whether a command may enter the log.
+#[derive(Clone, Copy)]
 pub(crate) enum Admission {
     /// It may, with this time.
     Admitted(Time),
-    /// The client has to wait.
-    TooEarly,
+    /// The node has to hold it, until it knows the time and the set has this version.
+    TooEarly(u32),
+}
+
+/// The request of a write, as `Replicated` passes it to its node.
+pub(crate) struct Encoded {
+    pub(crate) request: Bytes,
+    pub(crate) early: Option<Arc<Early>>,
+}
+
+impl Encoded {
+    /// The request, unless it has to wait.
+    pub(crate) fn if_ready(self) -> Option<Bytes> {
+        self.early.is_none().then_some(self.request)
+    }
+}
+
+impl From<Bytes> for Encoded {
+    fn from(request: Bytes) -> Encoded {
+        Encoded { request, early: None }
+    }
+}
+
+impl Admission {
+    /// The time to encode, and the mark of a write that has none yet.
+    fn time_and_mark(self) -> (Time, Option<Arc<Early>>) {
+        match self {
+            Admission::Admitted(time) => (time, None),
+            Admission::TooEarly(version) => (Time::default(), Some(Arc::new(Early::new(version)))),
+        }
+    }
 }
 
 /// A time during which a clock is a year off.
@@ -98,11 +129,12 @@ struct ClockFault {
     until: Instant,
 }
 
-/// One write at any member, with all its attempts.
+/// One write, with all its attempts.
 #[derive(Clone, Debug)]
 struct Forwarded {
     /// The envelope, which all attempts share.
     head: Bytes,
+    early: Option<Arc<Early>>,
     retries: Retries,
     begun: Instant,
     applied: Option<Position>,
@@ -144,12 +176,10 @@ pub(crate) struct Population {
     /// A primary has proposed such a record. A start is judged by it even before it is committed.
     pub(crate) is_spoiled_proposed: bool,
     forwarded: Vec<Forwarded>,
-    /// The index in `forwarded` of each attempt, by its token and by the checksum of its request.
+    /// The index in `forwarded` of each attempt, by its token and by the checksum of its payload.
     by_token: BTreeMap<u64, usize>,
-    by_request: BTreeMap<u64, usize>,
+    by_payload: BTreeMap<u64, usize>,
     forks: Forks,
-    /// How often a member has answered a repeat from its table, without submitting it.
-    pub(crate) repeats_kept_out: u64,
     /// How often a member has answered a repeat when it executed it.
     pub(crate) repeats_executed: u64,
     /// How often a key was repeated across a reset of the time.
@@ -170,9 +200,8 @@ impl Population {
             is_spoiled_proposed: false,
             forwarded: Vec::new(),
             by_token: BTreeMap::new(),
-            by_request: BTreeMap::new(),
+            by_payload: BTreeMap::new(),
             forks: Forks::new(),
-            repeats_kept_out: 0,
             repeats_executed: 0,
             repeats_across_resets: 0,
         }
@@ -209,12 +238,14 @@ impl Population {
     }
 
     /// Asks the core whether a command may enter the log at `now`, when the node's own clock shows `local`. A
-    /// command that needs a later version of the set is replaced.
+    /// command that needs a later version of the set is replaced, unless its client `is_patient` and that
+    /// version may come.
     pub(crate) fn admit(
         &mut self,
         service: &Service,
         (node, now, local): (usize, Instant, Instant),
         payload: &mut Vec<u8>,
+        is_patient: bool,
     ) -> Result<Admission, Violation> {
         let read_clocks = || (self.wall_time(node, now), local);
         let admitted =
@@ -225,11 +256,14 @@ impl Population {
                 format!("node {node} writes {time:?}, which only a minority of the clocks shows"),
             )),
             Ok(time) => Ok(Admission::Admitted(time)),
-            Err(TooEarly::Clocks | TooEarly::ClocksDiffer) => Ok(Admission::TooEarly),
+            Err(TooEarly::Clocks | TooEarly::ClocksDiffer) => Ok(Admission::TooEarly(0)),
+            Err(TooEarly::Version { may_rise: true, .. }) if is_patient => {
+                Ok(Admission::TooEarly(needed_version(payload)))
+            }
             Err(TooEarly::Version { .. }) => {
                 // The client sends a command that needs no particular version instead.
                 *payload = without_version(std::mem::take(payload));
-                self.admit(service, (node, now, local), payload)
+                self.admit(service, (node, now, local), payload, is_patient)
             }
         }
     }
@@ -253,9 +287,8 @@ impl Population {
         Some(RequestId { number: if is_delayed { *number - 1 } else { *number }, ..last })
     }
 
-    /// Gives some writes an idempotency key, if the core admits one. The keys are few, so each recurs before
-    /// and after it expires.
-    fn choose_key(&mut self, attempt: WriteAttempt<'_>) -> Option<(Kind, Time)> {
+    /// Gives some writes an idempotency key. The keys are few, so each recurs before and after it expires.
+    fn choose_key(&mut self, attempt: WriteAttempt<'_>) -> Option<(Kind, Admission)> {
         let (node, local) = attempt.member?;
         if !self.rng.chance(300) {
             return None;
@@ -266,7 +299,8 @@ impl Population {
         let short_retention = self.rng.pick(&[1_000_000, 3_000_000, 20_000_000]);
         let retention = if hash < LASTING_KEYS { DAY } else { short_retention };
         let memory = KEY_COST * self.rng.pick(&[8, KEYS, KEYS]);
-        let key_without_hash = core.key([hash, 0], retention, memory);
+        let key = core.key([hash, 0], retention, memory);
+        let key_without_hash = core.within_share(key, shared, || (self.wall_time(node, attempt.now), local));
         // Mix writes with and without a request under one key. A request has one of two hashes, whatever the
         // command's fingerprint is.
         let request_hash = match checksum(attempt.payload) % 7 {
@@ -274,39 +308,38 @@ impl Population {
             2 | 3 => Some([1; 32]),
             _ => Some([2; 32]),
         };
+        let kind = Kind::Keyed(Key { request: request_hash, ..key_without_hash });
+        if let Admission::TooEarly(_) = attempt.admission {
+            return Some((kind, attempt.admission));
+        }
         let min_version = 0;
-        let key = Key { request: request_hash, ..key_without_hash };
         let read_clocks = || (self.wall_time(node, attempt.now), local);
-        core.admit((min_version, Kind::Keyed(key)), shared, read_clocks).ok()
+        Some(match core.admit((min_version, kind), shared, read_clocks) {
+            Ok((kind, time)) => (kind, Admission::Admitted(time)),
+            Err(_) => (kind, Admission::TooEarly(min_version)),
+        })
     }
 
-    /// The request of `write`, or of `checkpoint` if the payload asks for one.
-    pub(crate) fn plain(&self, attempt: WriteAttempt<'_>) -> Bytes {
+    /// A request that is not watched: a plain command, or that of `checkpoint` if the payload asks for one.
+    pub(crate) fn plain(&self, attempt: WriteAttempt<'_>) -> Encoded {
+        let (time, early) = attempt.admission.time_and_mark();
         let head = if attempt.payload.starts_with(SAVE) {
             Kind::Checkpoint.bare(None)
         } else {
-            Kind::Command.bare(Some(attempt.time))
+            Kind::Command.bare(Some(time))
         };
-        with_payload(&head, attempt.payload)
+        Encoded { request: with_payload(&head, attempt.payload), early }
     }
 
-    /// The request of `write` or `write_once`. If the member does not submit a numbered request, a plain one
-    /// takes its place.
-    pub(crate) fn write(&mut self, attempt: WriteAttempt<'_>, is_leader: bool) -> Result<Bytes, Violation> {
-        let Some(id) = self.choose_id() else { return Ok(self.plain(attempt)) };
-        let core = &attempt.service.core;
-        let head = || Kind::Numbered(id).bare(Some(attempt.time));
-        match core.submit_numbered((id, core.fingerprint(attempt.payload)), is_leader, head) {
-            Submission::Submitted(head) => return Ok(with_payload(&head, attempt.payload)),
-            Submission::Known(answer) => {
-                self.repeats_kept_out += 1;
-                let next_position = core.state().next_position();
-                let (audit, position) = self.forks.audit_at(attempt.service.state_id(), next_position)?;
-                audit.check_repeat(id, fingerprint(attempt.payload), position, &answer)?;
-            }
-            Submission::NotLeader | Submission::Recovering => {}
-        }
-        Ok(self.plain(attempt))
+    /// The request of `write`, or perhaps of `write_once` if it `may_be_once`.
+    pub(crate) fn write(
+        &mut self,
+        attempt: WriteAttempt<'_>,
+        token: u64,
+        may_be_once: bool,
+    ) -> Result<Encoded, Violation> {
+        let kind = Kind::of_write(if may_be_once { self.choose_id() } else { None });
+        self.begin(attempt, kind, token, Duration::ZERO)
     }
 
     /// The request of `write_anywhere`, `write_once_anywhere` or `write_idempotent`.
@@ -315,24 +348,45 @@ impl Population {
         attempt: WriteAttempt<'_>,
         token: u64,
         timeout: Duration,
-    ) -> Result<Bytes, Violation> {
-        let (kind, time) = match self.choose_key(attempt) {
+    ) -> Result<Encoded, Violation> {
+        let (kind, admission) = match self.choose_key(attempt) {
             Some(keyed) => keyed,
-            None => (Kind::forwarded(self.choose_id()), attempt.time),
+            None => (Kind::of_write(self.choose_id()), attempt.admission),
         };
-        let retries = attempt.service.core.begin_forwarding(kind, timeout);
-        let retries =
-            retries.map_err(|why| Violation::new("outcomes", format!("{kind:?} is refused as {why:?}")))?;
-        let head = kind.bare(Some(time));
-        self.forwarded.push(Forwarded { head, retries, begun: attempt.now, applied: None, is_denied: false });
+        self.begin(WriteAttempt { admission, ..attempt }, kind, token, timeout)
+    }
+
+    /// Begins a write that may be repeated for `timeout`.
+    fn begin(
+        &mut self,
+        attempt: WriteAttempt<'_>,
+        kind: Kind,
+        token: u64,
+        timeout: Duration,
+    ) -> Result<Encoded, Violation> {
+        let checked = attempt.service.core.check_client(kind);
+        checked.map_err(|why| Violation::new("outcomes", format!("{kind:?} is refused as {why:?}")))?;
+        let (time, early) = attempt.admission.time_and_mark();
+        self.forwarded.push(Forwarded {
+            head: kind.bare(Some(time)),
+            early,
+            retries: Retries::new(kind, timeout),
+            begun: attempt.now,
+            applied: None,
+            is_denied: false,
+        });
         Ok(self.request_of_attempt(self.forwarded.len() - 1, token, attempt.payload))
     }
 
-    fn request_of_attempt(&mut self, write: usize, token: u64, payload: &[u8]) -> Bytes {
-        let request = with_payload(&self.forwarded[write].head, payload);
-        self.by_token.insert(token, write);
-        self.by_request.insert(checksum(&request), write);
-        request
+    fn request_of_attempt(&mut self, index: usize, token: u64, payload: &[u8]) -> Encoded {
+        self.by_token.insert(token, index);
+        self.by_payload.insert(checksum(payload), index);
+        let write = &mut self.forwarded[index];
+        if let Some(stamped) = write.early.as_ref().and_then(|early| early.stamped()) {
+            write.head = stamped.slice(..stamped.len() - payload_of(stamped).len());
+            write.early = None;
+        }
+        Encoded { request: with_payload(&write.head, payload), early: write.early.clone() }
     }
 
     /// Handles the abort of the request with this token. Returns the time limit of a [`retry`](Self::retry),
@@ -353,7 +407,7 @@ impl Population {
     }
 
     /// The request to forward in place of the one with the token `failed`.
-    pub(crate) fn retry(&mut self, failed: u64, token: u64, payload: &[u8]) -> Bytes {
+    pub(crate) fn retry(&mut self, failed: u64, token: u64, payload: &[u8]) -> Encoded {
         self.request_of_attempt(self.by_token[&failed], token, payload)
     }
 
@@ -402,7 +456,7 @@ impl Population {
             }
             // Of all attempts of a forwarded write, only one may be applied.
             if let Done::Applied(_) = done
-                && let Some(&write_index) = self.by_request.get(&checksum(request))
+                && let Some(&write_index) = self.by_payload.get(&checksum(payload))
             {
                 let first = *branch.writes.entry(write_index).or_insert(position);
                 let write = &mut self.forwarded[write_index];

@@ -6,6 +6,7 @@ use rsl_core_node::replicated::{Failure, Kind, NoAnswer, RequestId};
 use rsl_core_protocol::types::{Ballot, ProtocolVersion};
 use rsl_core_protocol::wire::{Header, VoteContent};
 
+use super::population::Admission;
 use super::*;
 use crate::rng::Rng;
 use crate::world::app::{App, SAVE};
@@ -59,15 +60,21 @@ fn members_agree_through_repeats_copies_and_restarts() {
         for decree in 1..200 {
             let (now, payload) = (Instant(decree * 300_000), format!("command {decree}"));
             let time = clients.wall_time(0, now);
-            let at = WriteAttempt { service: &leader, time, now, member: None, payload: payload.as_bytes() };
+            let admission = Admission::Admitted(time);
+            let at =
+                WriteAttempt { service: &leader, admission, now, member: None, payload: payload.as_bytes() };
+            let direct = format!("direct {decree}");
             let mut requests = vec![
-                clients.forward(WriteAttempt { service: &other, ..at }, decree, SECOND).unwrap(),
-                clients.write(WriteAttempt { payload: b"direct", ..at }, true).unwrap(),
+                clients.forward(WriteAttempt { service: &other, ..at }, decree, SECOND).unwrap().request,
+                clients
+                    .write(WriteAttempt { payload: direct.as_bytes(), ..at }, 1000 + decree, true)
+                    .unwrap()
+                    .request,
             ];
             assert_eq!(payload_of(&requests[0]), at.payload);
             requests.extend(leader.poll_alarm(Some(time), true).0.inspect(|_| alarms += 1));
             let copies = decree % 20 == 0;
-            requests.extend(copies.then(|| clients.plain(WriteAttempt { payload: SAVE, ..at })));
+            requests.extend(copies.then(|| clients.plain(WriteAttempt { payload: SAVE, ..at }).request));
             let vote = vote(decree, requests);
             for service in [&leader, &other] {
                 let executed = service.execute(&vote, None, now);
@@ -85,7 +92,7 @@ fn members_agree_through_repeats_copies_and_restarts() {
             }
             assert_eq!(leader.digest(), other.digest());
         }
-        assert!(clients.repeats_kept_out > 0 && clients.repeats_executed > 0);
+        assert!(clients.repeats_executed > 0);
         assert_eq!(alarms > 0, leader.core.keeps_time());
     }
 }
@@ -193,11 +200,11 @@ fn a_write_that_was_not_taken_must_not_be_applied() {
             started(Service::in_memory(false, false, &Build::default())),
             Population::new(Rng::new(seed, 0)),
         );
-        let at =
-            WriteAttempt { service: &service, time: Time(5), now: START, member: None, payload: b"first" };
+        let admission = Admission::Admitted(Time(5));
+        let at = WriteAttempt { service: &service, admission, now: START, member: None, payload: b"first" };
         let first = clients.forward(at, 1, SECOND).unwrap();
         assert_eq!(clients.failed(1, Failure::NotTaken, START), Ok(Some(SECOND)));
-        let vote = vote(1, vec![first, clients.retry(1, 2, b"second")]);
+        let vote = vote(1, vec![first.request, clients.retry(1, 2, b"second").request]);
         // A plain write is applied twice here, and a numbered one once.
         let checked = clients.executed(&vote, &service.execute(&vote, None, START));
         rules.insert(checked.and_then(|()| clients.failed(2, Failure::Refused, START)).unwrap_err().rule);

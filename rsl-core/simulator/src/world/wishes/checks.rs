@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn a_false_success_is_found_after_a_slip() {
         for seed in 0..100 {
-            let plan = Plan::new(seed, Profile::Belonging);
+            let plan = Plan::at_one_site(seed, Profile::Belonging);
             let mut world = World::new(&plan, Trace::new(None));
             while world.phase != Phase::Done && world.step().is_ok() {
                 let before_slip = world.checker.history.configurations().count();

@@ -5,10 +5,10 @@ use crate::engine::Event;
 use crate::net::tls::fixture::Place;
 
 /// Members whose state is in memory. Each has a factory of its own.
-struct InMemory {
-    place: Place,
-    members: Vec<Member>,
-    running: Vec<Option<Replicated<Sum>>>,
+pub(super) struct InMemory {
+    pub(super) place: Place,
+    pub(super) members: Vec<Member>,
+    pub(super) running: Vec<Option<Replicated<Sum>>>,
 }
 
 impl InMemory {
@@ -22,24 +22,24 @@ impl InMemory {
         set
     }
 
-    fn at(&self, member: usize) -> &Replicated<Sum> {
+    pub(super) fn at(&self, member: usize) -> &Replicated<Sum> {
         self.running[member].as_ref().unwrap()
     }
 
-    async fn stop(&mut self, member: usize) {
+    pub(super) async fn stop(&mut self, member: usize) {
         if let Some(running) = self.running[member].take() {
             running.shutdown().await;
         }
     }
 
-    async fn install(&mut self, member: usize, build: Build) {
+    pub(super) async fn install(&mut self, member: usize, build: Build) {
         self.stop(member).await;
-        let settings = Settings::new(&self.place.0, &(member + 1).to_string(), &self.members).unwrap();
+        let settings = founder(&self.place.0, &(member + 1).to_string(), &self.members).unwrap();
         let settings = settings.config(|config| config.max_checkpoints(1).max_logs(1));
         self.running[member] = Some(Replicated::start(settings, move || Sum(0, build)).await.unwrap());
     }
 
-    async fn write(&self, member: usize, more: u64) {
+    pub(super) async fn write(&self, member: usize, more: u64) {
         static CLIENTS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
         let id = RequestId { client: CLIENTS.fetch_add(1, Ordering::Relaxed), number: 1 };
         self.at(member).write_once_anywhere(id, &more, TEST_TIMEOUT).await.unwrap();
@@ -57,7 +57,7 @@ impl InMemory {
 
     /// Repeats the call, because an election on a busy machine can fail it, or elect a member whose digest
     /// fails.
-    async fn checkpoint(&self) {
+    pub(super) async fn checkpoint(&self) {
         let mut wait = test_support::Wait::begin();
         loop {
             if let Some(leader) = self.running.iter().flatten().find(|member| member.is_leader()) {
@@ -74,7 +74,7 @@ impl InMemory {
         }
     }
 
-    async fn until_ready(&self, members: &[usize]) {
+    pub(super) async fn until_ready(&self, members: &[usize]) {
         until(|| members.iter().all(|member| bindings::health(self.at(*member)).not_ready.is_empty())).await;
     }
 
@@ -82,7 +82,7 @@ impl InMemory {
         until(|| members.iter().all(|member| findings(self.at(*member)).differences.contains(words))).await;
     }
 
-    async fn all_have(&self, sum: u64) {
+    pub(super) async fn all_have(&self, sum: u64) {
         for member in self.running.iter().flatten() {
             member.ready().await.unwrap();
             assert_eq!(member.read_local(|sum| sum.0).unwrap(), sum);
@@ -232,8 +232,9 @@ async fn a_member_whose_digest_fails_is_not_ready_and_holds_the_version_back() {
     }
     set.install(2, Build { digest_fails: true, ..NEW }).await;
     set.write(2, 5).await;
-    until(|| bindings::health(set.at(2)).not_ready.concat().contains("its digest fails: no such column"))
-        .await;
+    let probe = || bindings::health(set.at(2)).not_ready.concat();
+    until(|| probe().contains("its digest fails")).await;
+    assert!(!probe().contains("no such column"), "a probe shows no text of the service");
     set.until_ready(&[0, 1]).await;
     // The checkpoint gives the version the time to rise.
     set.checkpoint().await;
@@ -297,10 +298,9 @@ async fn a_kept_directory_of_an_upgrade_opens_with_either_build() {
         for file in kept.read_dir().unwrap().map(Result::unwrap) {
             std::fs::copy(file.path(), place.0.join("2").join(file.file_name())).unwrap();
         }
-        let member =
-            Replicated::start(Settings::new(&place.0, "2", &members).unwrap(), move || Sum(0, build))
-                .await
-                .unwrap();
+        let member = Replicated::start(founder(&place.0, "2", &members).unwrap(), move || Sum(0, build))
+            .await
+            .unwrap();
         assert_eq!(member.read_unchecked(|sum| sum.0), sum);
         until(|| findings(&member).differences.contains(says)).await;
         member.replica().unload();

@@ -3,6 +3,7 @@
 
 mod in_memory;
 mod on_disk;
+mod with_witness;
 
 use super::*;
 use crate::node::Order;

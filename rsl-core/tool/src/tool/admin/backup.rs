@@ -18,14 +18,14 @@ use rsl_core_storage::{CheckpointReader, ToolDisk};
 use serde_json::json;
 
 use super::contact::{COMMAND_TIMEOUT, Contact, RUNS_LEGACY};
-use super::savers::{ChosenBy, must_not_save, save, save_at_any, saver};
+use super::savers::{ChosenBy, may_be_asked_to_save, must_not_save, save, save_at_any, saver};
 use super::set::{Primary, Set, Step};
 use super::{Common, Done, Named, escaped, finish, member_id};
 
 /// Have a running set save a checkpoint with everything that it has acknowledged.
 ///
-/// A secondary saves it. The primary does so only if it is the only voter, or --on names it. Exit code 0:
-/// saved; 1: not.
+/// A secondary saves it. The primary does so only if it is the only voter, if --on names it, or in a set with
+/// a witness if no secondary that runs the service is ready. Exit code 0: saved; 1: not.
 #[derive(Debug, clap::Args)]
 pub struct CheckpointArgs {
     #[command(flatten)]
@@ -99,7 +99,7 @@ pub(crate) fn checkpoint_for_archive(
     let shows_progress = false;
     let mut set = Set::open(named, timeout, shows_progress)?;
     // A refused command would be a warning in the member's log.
-    if !set.survey().values().flatten().any(|member| !must_not_save(member) && member.would_obey()) {
+    if !set.survey().values().flatten().any(|member| may_be_asked_to_save(member) && member.would_obey()) {
         return Ok(None);
     }
     take_checkpoint(&mut set, None).map(|saver| Some(saver.id()))
@@ -191,7 +191,9 @@ impl BackupArgs {
         if self.unchecked {
             require_new_file(&ToolDisk::InPlace, &self.file)
                 .map_err(|error| format!("{}: {error}", self.file.display()))?;
-            set.contact(self.checkpoint.on.unwrap_or(set.named()))
+            let id = self.checkpoint.on.unwrap_or(set.named());
+            set.refuse_witness(id, "has no state")?;
+            set.contact(id)
         } else if self.existing {
             self.member_with_newest_checkpoint(set)
         } else {
@@ -277,7 +279,8 @@ impl BackupArgs {
 
         let needed = first.description.checkpoint;
         let is_new_enough = member.description.checkpoint >= needed;
-        if self.existing {
+        // A witness cannot save, but may have copied the checkpoint already.
+        if self.existing || member.is_witness() {
             return if is_new_enough { Ok(member) } else { Err(io::Error::other("its checkpoint is older")) };
         }
         if must_not_save(&member) {
@@ -331,20 +334,21 @@ impl BackupArgs {
     /// The member that `--on` names, or else the one with the newest checkpoint among those whose state is
     /// not in doubt. It must take commands from here.
     fn member_with_newest_checkpoint(&self, set: &mut Set) -> Result<Contact, String> {
+        let members: Vec<Contact> = set.survey().into_values().flatten().collect();
+        let in_doubt: Vec<MemberId> =
+            members.iter().filter(|member| reports_unsound_state(member)).map(Contact::id).collect();
         let is_fit = |contact: &Contact| {
             let is_candidate = match self.checkpoint.on {
                 Some(id) => id == contact.id(),
-                None => !reports_unsound_state(contact),
+                // Its checkpoint may be that of any other member.
+                None if contact.is_witness() => in_doubt.is_empty(),
+                None => !in_doubt.contains(&contact.id()),
             };
             let has_checkpoint = contact.description.checkpoint > Decree::ZERO;
             is_candidate && has_checkpoint && contact.takes_commands().is_ok()
         };
-        let newest = set
-            .survey()
-            .into_values()
-            .flatten()
-            .filter(is_fit)
-            .max_by_key(|contact| contact.description.checkpoint);
+        let rank = |contact: &Contact| (contact.description.checkpoint, !contact.is_witness());
+        let newest = members.into_iter().filter(is_fit).max_by_key(rank);
         newest.ok_or_else(|| {
             "no member that takes commands from here has a checkpoint of a sound state".to_owned()
         })

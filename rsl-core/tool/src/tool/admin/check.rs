@@ -24,8 +24,9 @@ const PRIMARY_DIGEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Compare the members of a running set.
 ///
 /// It compares the requests that they have executed since their starts. For a service on `Replicated` it also
-/// compares the answers, and has each member take a digest of its state if the application offers one. Exit
-/// code 0: all members are the same; 1: some differ, or one cannot be compared.
+/// compares the answers, and has each member take a digest of its state if the application offers one. Of a
+/// witness, it compares only the requests. Exit code 0: all members are the same; 1: some differ, or one
+/// cannot be compared.
 #[derive(Debug, clap::Args)]
 pub struct CheckArgs {
     #[command(flatten)]
@@ -37,6 +38,8 @@ struct Survey {
     found: BTreeMap<MemberId, Findings>,
     /// One line of explanation for each member that cannot be compared.
     not_compared: Vec<String>,
+    /// The members in `found` that have requests, but no answers and no state.
+    witnesses: BTreeSet<MemberId>,
 }
 
 impl Survey {
@@ -54,7 +57,8 @@ impl Survey {
                 Err(why) => not_compared.push(format!("member {id} is not compared: {why}")),
             }
         }
-        Survey { found, not_compared }
+        let witnesses = found.keys().copied().filter(|id| set.members.is_witness(*id)).collect();
+        Survey { found, not_compared, witnesses }
     }
 
     /// The reports of the *working* members, which run a `Replicated` service and have a sound state.
@@ -83,7 +87,8 @@ impl Survey {
     }
 
     fn offers_digests(&self) -> bool {
-        self.found.values().all(|findings| findings.has_digest) && self.working_reports().count() > 0
+        let mut full = self.found.iter().filter(|(id, _)| !self.witnesses.contains(id));
+        full.all(|(_, findings)| findings.has_digest) && self.working_reports().count() > 0
     }
 
     /// The newest decree for which all working members have a digest, and their digests.
@@ -288,8 +293,15 @@ pub(super) fn check(set: &mut Set) -> Result<Done, String> {
         }
         (None, false) => "the same requests since their starts".to_owned(),
     };
-    Ok(Done::new(
-        format!("all {} members have {compared}", ids.len()),
-        json!({ "members": ids, "digest_decree": decree }),
-    ))
+    let witnesses: Vec<String> = survey.witnesses.iter().map(ToString::to_string).collect();
+    let text = if witnesses.is_empty() {
+        format!("all {} members have {compared}", ids.len())
+    } else {
+        escaped(format_args!(
+            "all {} members that run the service have {compared}; these witnesses have the same requests: {}",
+            ids.len() - witnesses.len(),
+            witnesses.join(", ")
+        ))
+    };
+    Ok(Done::new(text, json!({ "members": ids, "witnesses": witnesses, "digest_decree": decree })))
 }

@@ -188,6 +188,11 @@ impl Contact {
         self.description.primary == self.description.member
     }
 
+    /// Whether the replica's own list has it as a witness.
+    pub(super) fn is_witness(&self) -> bool {
+        self.description.members.is_witness(self.id())
+    }
+
     /// The port or socket through which the replica takes commands from this machine.
     fn command_endpoint(&self) -> Result<Endpoint, String> {
         let id = self.id();

@@ -11,6 +11,7 @@ use rsl_core_protocol::wire::admin::{Edit, Request};
 use serde_json::{Value, json};
 
 use super::backup::give_checkpoint;
+use super::contact::RUNS_LEGACY;
 use super::legacy::check_ready_at_member;
 use super::member_list::{list, names, node_json};
 use super::set::{Primary, Set, Step};
@@ -18,7 +19,7 @@ use super::wish::fulfil;
 use super::{Common, Done, escaped, member_id};
 use crate::common::member::Member;
 use crate::common::text_input::values::warn_about;
-use crate::tool::ask::host;
+use crate::tool::ask::{host, knows_sites};
 
 /// List, set, add, promote, demote, move or remove the members of a running set, or cancel such a change.
 ///
@@ -32,8 +33,8 @@ pub struct MemberArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show the members, whether they vote, their state, and the service's version at each and in the set. It
-    /// needs no permission.
+    /// Show the members, whether they vote or are witnesses, their priorities and states, and the service's
+    /// version at each and in the set. It needs no permission.
     List(Common),
     /// Make the members of the set those of a list.
     ///
@@ -45,7 +46,8 @@ enum Command {
         #[command(flatten)]
         common: Common,
         /// All wanted members: ID@HOST:PORT[:LEARNPORT], or the id alone for one that is a member already.
-        /// Commas, semicolons, spaces or line ends separate up to 64 of them.
+        /// A new witness has /#witness after its address. Commas, semicolons, spaces or line ends separate up
+        /// to 64 of them.
         #[arg(value_name = "LIST", required = true)]
         members: Vec<String>,
         #[command(flatten)]
@@ -71,6 +73,9 @@ enum Command {
         /// Give it its vote at once: for sets with legacy members.
         #[arg(long, conflicts_with = "non_voting")]
         voting: bool,
+        /// It is a witness, which runs `rsl witness`. /#witness after its address says the same.
+        #[arg(long)]
+        witness: bool,
         #[command(flatten)]
         force: Force,
     },
@@ -117,8 +122,8 @@ struct Force {
 
 fn new_member(text: &str) -> Result<Node, String> {
     let node = text.parse::<Member>().map_err(|error| error.to_string())?.node()?;
-    let alone = MemberSet { nodes: vec![node.voting(true)], ..MemberSet::default() };
-    alone.verify(ProtocolVersion::V6).map(|()| node).map_err(|why| why.to_string())
+    let alone = MemberSet { nodes: vec![node.clone()], ..MemberSet::default() };
+    alone.verify_entries(ProtocolVersion::V6).map(|()| node).map_err(|why| why.to_string())
 }
 
 impl MemberArgs {
@@ -135,10 +140,12 @@ impl MemberArgs {
                 let names = names(&set.members);
                 Ok(report_change(set, format_args!("the change is cancelled, and the members are {names}")))
             }),
-            Command::Add { common, node, non_voting, voting, force: Force { force } } => {
+            Command::Add { common, node, non_voting, voting, witness, force: Force { force } } => {
                 common.run("member add", |set| {
+                    let node = if witness { node.as_witness() } else { node };
                     let node = node.voting(node.is_voting() && !non_voting);
                     if voting {
+                        check_new_witnesses(set, std::slice::from_ref(&node))?;
                         change_and_warn(set, |set| add_at_once(set, node.voting(true), force))?;
                     } else {
                         change_and_warn(set, |set| change(set, Edit::Add(node.clone()), force))?;
@@ -146,8 +153,9 @@ impl MemberArgs {
                     if !force {
                         await_catch_up(set, node.id)?;
                     }
+                    let role = if node.is_witness() { " as a witness" } else { "" };
                     let how = if node.is_voting() { "" } else { " without a vote" };
-                    Ok(report_change(set, format_args!("member {} is added{how}", node.id)))
+                    Ok(report_change(set, format_args!("member {} is added{role}{how}", node.id)))
                 })
             }
             Command::Promote(Change { common, id, force: Force { force } }) => {
@@ -165,7 +173,8 @@ impl MemberArgs {
                 })
             }
             Command::Move { common, node, force: Force { force } } => common.run("member move", |set| {
-                let new = Node { id: set.resolve_id(node.id), ..node };
+                let id = set.resolve_id(node.id);
+                let new = Node { id, ..if set.members.is_witness(id) { node.as_witness() } else { node } };
                 change(set, Edit::Move(new.clone()), force)?;
                 if !force {
                     await_catch_up(set, new.id)
@@ -259,6 +268,11 @@ fn parse_list_entry(set: &Set, entry: &str, wanted: &MemberSet) -> Result<Node, 
 fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
     // This fails at a legacy primary, and makes `set` learn the newest members.
     set.primary()?;
+    if let Edit::Add(node) | Edit::Move(node) = &edit {
+        check_new_witnesses(set, std::slice::from_ref(node))?;
+    } else if let Edit::Set(nodes) = &edit {
+        check_new_witnesses(set, nodes)?;
+    }
     // A forced change is made directly instead of through a wish.
     if force {
         return match edit {
@@ -270,6 +284,30 @@ fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
     let before = set.members.clone();
     fulfil(set, &edit).map_err(|why| with_progress(set, &before, why))?;
     await_primary(set)
+}
+
+/// Refuses a first witness among `nodes` while a member's library does not know that role. The set checks
+/// this too, but a primary of release 2.0.0 would take the mark for a part of the host name [V7-72].
+fn check_new_witnesses(set: &mut Set, nodes: &[Node]) -> Result<(), String> {
+    if set.members.has_witness() || !nodes.iter().any(Node::is_witness) {
+        return Ok(());
+    }
+    let refusal = |id: MemberId, runs: &str| {
+        Err(format!("member {id} {runs}, which does not know witnesses: upgrade it to this release first"))
+    };
+    let primary = set.primary()?.id();
+    for (id, contact) in set.survey() {
+        match contact.and_then(|contact| contact.findings()) {
+            Ok(findings) if !knows_sites(&findings) => return refusal(id, "runs an earlier release"),
+            Err(why) if why.contains(RUNS_LEGACY) => return refusal(id, RUNS_LEGACY),
+            Err(why) if id == primary => {
+                return Err(format!("the release of the primary, member {id}, is not known: {why}"));
+            }
+            // A primary of this release judges the members that do not answer here.
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(())
 }
 
 /// Adds a member at once. If an interrupted addition has left it without a vote, only sets its vote.
@@ -289,19 +327,16 @@ fn add_or_set_vote(set: &mut Set, node: Node, force: bool) -> Result<(), String>
 fn change_and_warn(set: &mut Set, change: impl FnOnce(&mut Set) -> Result<(), String>) -> Result<(), String> {
     let before = set.members.clone();
     let result = change(set);
-    let is_risky = |waits_for_all_founders| {
-        let could_found =
-            |node: &Node| could_found_second_set(node.id, &before, &set.members, waits_for_all_founders);
-        before.nodes.iter().any(could_found)
-    };
-    // A `Replicated` waits for all its founders, and beyond loopback for `rsl init` too. If the program has
-    // turned that off, its members give this warning themselves.
+    let waits_for_all_founders = false;
+    let could_found =
+        |node: &Node| could_found_second_set(node.id, &before, &set.members, waits_for_all_founders);
+    let is_risky = before.nodes.iter().any(could_found);
+    // A `Replicated` begins no set without `rsl init`.
     let is_guarded = || {
-        let findings = set.contact(set.named()).and_then(|named| named.findings());
-        let is_replicated = findings.is_ok_and(|found| found.service.is_some());
-        is_replicated && (before.nodes.iter().any(Node::is_beyond_loopback) || !is_risky(true))
+        let findings = || set.contact(set.named()).and_then(|named| named.findings());
+        before.has_witness() || findings().is_ok_and(|found| found.service.is_some())
     };
-    if is_risky(false) && !is_guarded() {
+    if is_risky && !is_guarded() {
         set.progress(format_args!(
             "warning: a member that loses its disk and starts with the earlier list ({}) could found a second, \
              empty set. Put the present members' list and wait_for_all_founders into the settings of the \
@@ -406,7 +441,8 @@ mod tests {
     fn a_new_member_has_an_address_or_a_name() {
         let shown = |text| new_member(text).map(|node| node_json(&node).to_string());
         let expected = |address: &str, port: u16| {
-            Ok(json!({"id": "4", "address": address, "learnPort": port, "voting": true}).to_string())
+            Ok(json!({"id": "4", "address": address, "learnPort": port, "voting": true, "witness": false})
+                .to_string())
         };
         assert_eq!(shown(" 4@10.0.0.4:4000 "), expected("10.0.0.4:4000", 4001));
         assert_eq!(shown("4@rsl-3.set:4000:5000"), expected("rsl-3.set:4000", 5000));

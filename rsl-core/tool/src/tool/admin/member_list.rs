@@ -4,18 +4,27 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use comfy_table::{ContentArrangement, Table, presets};
+use rsl_core::replica::Tls;
 use rsl_core::types::{Decree, MemberId, MemberSet, Node};
 use serde_json::{Value, json};
 
 use super::contact::{Contact, RUNS_LEGACY};
 use super::held_version::Hold;
 use super::set::Set;
-use super::{Done, escaped};
+use super::{Done, escaped, secrets};
 use crate::tool::ask::{self, check_release, host};
 use crate::tool::service_version;
 
 pub(super) fn names(members: &MemberSet) -> String {
-    let name = |node: &Node| format!("{}{}", node.id, if node.is_voting() { "" } else { " (no vote)" });
+    let name = |node: &Node| {
+        let note = match (node.is_witness(), node.is_voting()) {
+            (false, true) => "",
+            (false, false) => " (no vote)",
+            (true, true) => " (witness)",
+            (true, false) => " (witness, no vote)",
+        };
+        format!("{}{note}", node.id)
+    };
     members.nodes.iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
@@ -25,6 +34,7 @@ pub(super) fn node_json(node: &Node) -> Value {
         "address": format!("{}:{}", host(node), node.rsl_port),
         "learnPort": node.effective_learn_port(),
         "voting": node.is_voting(),
+        "witness": node.is_witness(),
     })
 }
 
@@ -100,7 +110,12 @@ pub(super) fn list(set: &mut Set) -> Done {
     table.load_style(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
     let shows_versions = findings.values().any(|found| service_version::of_member(found).is_some());
     let version_heading = shows_versions.then_some(service_version::HEADING);
-    table.set_header(["id", "address", "vote", "decree"].into_iter().chain(version_heading).chain(["state"]));
+    let own_secrets = Tls::process().secret_fingerprints();
+    let shows_secrets = !own_secrets.is_empty() || findings.values().any(|found| !found.secrets.is_empty());
+    let headings = version_heading.into_iter().chain(shows_secrets.then_some("secrets")).chain(["state"]);
+    let shows_priorities = findings.values().any(|found| found.lead_priority.is_some());
+    let headings = shows_priorities.then_some("priority").into_iter().chain(headings);
+    table.set_header(["id", "address", "vote", "decree"].into_iter().chain(headings));
     let mut members = Vec::new();
     for node in &set.members.nodes {
         let too_old = findings.get(&node.id).and_then(|found| check_release(node.id, &found.release).err());
@@ -115,15 +130,26 @@ pub(super) fn list(set: &mut Set) -> Done {
         let vote = if node.is_voting() { "yes" } else { "no" };
         let shown = decree.map(|decree| decree.to_string()).unwrap_or_default();
         let version = findings.get(&node.id).and_then(service_version::of_member);
-        let mut row = vec![escaped(node.id), escaped(address), vote.to_owned(), shown];
+        let mut row =
+            vec![escaped(node.id), escaped(address), ask::marked_role(vote, node.is_witness()), shown];
+        let priority = findings.get(&node.id).filter(|_| !node.is_witness()).and_then(ask::lead_priority);
+        if shows_priorities {
+            row.push(priority.map(|priority| priority.to_string()).unwrap_or_default());
+        }
         if shows_versions {
             row.push(version.map(|version| version.to_string()).unwrap_or_default());
+        }
+        let accepted = findings.get(&node.id).map_or(&[][..], |found| &found.secrets);
+        if shows_secrets {
+            row.push(secrets::cell(accepted));
         }
         row.push(escaped(&state));
         table.add_row(row);
         let mut member = node_json(node);
         member["decree"] = json!(decree.map(|decree| decree.0));
+        member["leadPriority"] = json!(priority);
         member["serviceVersion"] = json!(version);
+        member["secrets"] = json!(secrets::names(accepted));
         member["ready"] = is_ready.into();
         member["state"] = state.into();
         members.push(member);
@@ -138,6 +164,11 @@ pub(super) fn list(set: &mut Set) -> Done {
     fields["setVersion"] = json!(set_version);
     if let Some(version) = set_version {
         text = format!("{text}\n{}", service_version::line(version));
+    }
+    let pending = service_version::pending(findings.values());
+    fields["pendingVersion"] = json!(pending);
+    if let Some(version) = pending {
+        text = format!("{text}\n{}", service_version::line_of_pending(version));
     }
 
     let mut current: Vec<&Contact> = contacts
@@ -162,6 +193,12 @@ pub(super) fn list(set: &mut Set) -> Done {
             text = format!("{text}\n{}", escaped(line));
         }
         fields["hold"] = hold.json();
+    }
+    if shows_secrets {
+        let of_member = |node: &Node| findings.get(&node.id).map_or(&[][..], |found| &found.secrets);
+        let of_members: Vec<_> = set.members.nodes.iter().map(of_member).collect();
+        text = format!("{text}\n{}", secrets::summary(&own_secrets, &of_members));
+        fields["ownSecrets"] = json!(secrets::names(&own_secrets));
     }
     Done::new(text, fields)
 }

@@ -17,10 +17,10 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Name the member whose state is right, and give that state to all members that have another.
 ///
-/// It ends a dispute between an older and a newer build, and helps when all members contradict the log. The
-/// choice becomes a log entry. What only the other states had is lost, so copy their directories and stores
-/// before. With the setting `admin` at `socket`, run it on the machine of the chosen member. Exit code 0:
-/// done; 1: not done, or not known.
+/// It ends a dispute between an older and a newer build, or a tie between the members beside a witness, and
+/// helps when all members contradict the log. The choice becomes a log entry. What only the other states had
+/// is lost, so copy their directories and stores before. With the setting `admin` at `socket`, run it on the
+/// machine of the chosen member. Exit code 0: done; 1: not done, or not known.
 #[derive(Debug, clap::Args)]
 pub struct ChooseStateArgs {
     #[command(flatten)]
@@ -51,10 +51,11 @@ impl ChooseStateArgs {
 
     fn choose(&self, set: &mut Set) -> Result<Done, String> {
         let id = set.resolve_id(self.id);
+        set.refuse_witness(id, "has no state")?;
         let chosen = set.contact(id).map_err(|why| escaped(format_args!("member {id}: {why}")))?;
         let chosen_findings = chosen.findings()?;
         let mut last_answered = BTreeMap::new();
-        for (other, contact) in set.survey() {
+        for (other, contact) in set.survey_full_members() {
             let Ok(findings) = contact.and_then(|contact| contact.findings()) else { continue };
             last_answered.insert(other, Instant::now());
             // An older build is no obstacle. It is left out, and named in the result.
@@ -136,7 +137,7 @@ impl Choice {
     fn poll(&mut self, set: &mut Set) -> Step<Vec<String>> {
         let mut left_out = Vec::new();
         let mut waits_for = None;
-        for (id, contact) in set.survey() {
+        for (id, contact) in set.survey_full_members() {
             let found = contact.and_then(|contact| Ok((contact.findings()?, contact)));
             if found.is_ok() {
                 self.last_answered.insert(id, Instant::now());
@@ -198,6 +199,8 @@ impl TakeStateArgs {
 
     fn take(&self, set: &mut Set) -> Result<Done, String> {
         let TakeStateArgs { id, from, .. } = *self;
+        set.refuse_witness(id, "has no state")?;
+        set.refuse_witness(from, "has no state")?;
         let source = set
             .contact(from)
             .and_then(|source| source.findings())

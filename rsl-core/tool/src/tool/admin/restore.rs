@@ -66,7 +66,7 @@ pub struct RestoreArgs {
     /// A file of `rsl backup`, any checkpoint, or the directory of `rsl archive`.
     #[arg(value_name = "FILE|ARCHIVE")]
     file: PathBuf,
-    /// The members of the new set: ID@HOST:PORT[:LEARNPORT],...
+    /// The members of the new set: ID@HOST:PORT[:LEARNPORT],... A witness has /#witness after its address.
     #[arg(long, value_name = "LIST")]
     members: MemberList,
     /// Where the directories are made. They must be empty or missing, and become private to their owner.

@@ -1,8 +1,8 @@
 //! Has members save a checkpoint for `rsl checkpoint`, `rsl backup` and `rsl member add`.
 //!
 //! The tool asks one ready secondary. Only if that one fails or stops writing does it ask another, because a
-//! save can pause a member's application. A primary saves only if the operator names it, or if it is the only
-//! voter.
+//! save can pause a member's application. A primary saves only if the operator names it, if it is the only
+//! voter, or if it has only witnesses to rely on.
 
 use std::time::{Duration, Instant};
 
@@ -110,6 +110,7 @@ pub(super) fn save(
     decree: Decree,
     chosen_by: ChosenBy,
 ) -> Result<Contact, String> {
+    set.refuse_witness(id, "saves no checkpoint")?;
     let decree = decree.max(FIRST_SAVED_DECREE);
     announce(set, id, decree);
     set.wait(set.timeout, |set| order_save(set, id, decree, chosen_by))
@@ -125,7 +126,7 @@ fn order_save(set: &Set, id: MemberId, decree: Decree, chosen_by: ChosenBy) -> R
     if member.description.checkpoint >= decree {
         return Ok(Step::Done(member));
     }
-    if must_not_save(&member) && chosen_by == ChosenBy::Tool {
+    if !may_be_asked_to_save(&member) && chosen_by == ChosenBy::Tool {
         return Err(format!("member {id} has become the primary meanwhile: repeat the command"));
     }
     // The request is repeated, because a save that was due earlier may have replaced it.
@@ -146,16 +147,29 @@ pub(super) fn must_not_save(member: &Contact) -> bool {
     member.leads() && member.description.members.voters().count() > 1
 }
 
+/// Whether the tool may have this member save if no better one can. A set with a witness serves for long
+/// without any secondary that has a state, and its primary is a `Replicated`, whose state is committed.
+pub(super) fn may_be_asked_to_save(member: &Contact) -> bool {
+    !member.is_witness() && (!must_not_save(member) || member.description.members.has_voting_witness())
+}
+
 /// Chooses the member that saves when the operator has named none. `primary` is `None` if the primary takes
 /// no commands.
 pub(super) fn saver(set: &mut Set, primary: Option<&Contact>) -> Result<MemberId, String> {
     let is_worth_waiting = |member: &Contact| {
-        if member.leads() || member.takes_commands().is_err() {
+        if member.leads() || member.is_witness() || member.takes_commands().is_err() {
             return false;
         }
         member.description.unready.is_empty() || member.findings().is_ok_and(|found| awaits_digest(&found))
     };
     let chosen = choose_saver(set, primary, &[], READY_TIMEOUT);
+    if chosen.is_err()
+        && let Some(primary) = primary.filter(|primary| may_be_asked_to_save(primary))
+        && primary.takes_commands().is_ok()
+        && !has_ready_secondary(set)
+    {
+        return Ok(primary.id());
+    }
     // After a start, a slow digest keeps a sound member unready for longer than an election does [V7-58].
     let can_wait_longer = chosen.is_err() && set.timeout > READY_TIMEOUT;
     if can_wait_longer && set.survey().values().flatten().any(is_worth_waiting) {
@@ -163,6 +177,12 @@ pub(super) fn saver(set: &mut Set, primary: Option<&Contact>) -> Result<MemberId
         return choose_saver(set, primary, &[], remaining_time);
     }
     chosen
+}
+
+/// Whether a secondary could save, if only at a command from another machine.
+fn has_ready_secondary(set: &mut Set) -> bool {
+    let mut members = set.survey_full_members().into_values().flatten();
+    members.any(|member| !member.leads() && member.description.unready.is_empty())
 }
 
 /// Whether a member lacks an agreed digest, and knows of nothing that would keep it from matching one.
@@ -182,7 +202,7 @@ fn choose_saver(
 ) -> Result<MemberId, String> {
     let is_candidate = |other: &Contact| !other.leads() && !asked.contains(&other.id());
     set.wait(limit, |set| {
-        let survey = set.survey();
+        let survey = set.survey_full_members();
         // A missing secret or certificate shows only here, if the primary was reached by its socket.
         let unreached = survey.iter().find_map(|(id, answer)| Some((*id, answer.as_ref().err()?.clone())));
         let others: Vec<Contact> = survey.into_values().flatten().filter(is_candidate).collect();

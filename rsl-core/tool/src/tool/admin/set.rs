@@ -106,6 +106,16 @@ impl Set {
         })
     }
 
+    /// Fails if this member is a witness. `lack` says what it therefore cannot do.
+    pub(super) fn refuse_witness(&self, id: MemberId, lack: &str) -> Result<(), String> {
+        if self.members.is_witness(id) {
+            return Err(format!(
+                "member {id} is a witness, which {lack}: name a member that runs the service"
+            ));
+        }
+        Ok(())
+    }
+
     /// The member that a typed id means. Typed ids lose their spaces, but a service may have given a member
     /// an id that has some.
     pub(super) fn resolve_id(&self, typed: MemberId) -> MemberId {
@@ -179,6 +189,13 @@ impl Set {
                 return ids.into_iter().zip(contacts).collect();
             }
         }
+    }
+
+    /// Like [`survey`](Self::survey), for the members that run the service.
+    pub(super) fn survey_full_members(&mut self) -> BTreeMap<MemberId, Result<Contact, String>> {
+        let mut contacts = self.survey();
+        contacts.retain(|id, _| !self.members.is_witness(*id));
+        contacts
     }
 
     /// The members that show no sign of life: they answer neither here nor to a primary.
@@ -264,6 +281,12 @@ impl Set {
         let newest = self.configuration;
         let claimants = members.filter(|member| member.leads() && member.description.configuration >= newest);
         for claimant in claimants {
+            // It commits nothing but empty entries [V7-73].
+            if claimant.is_witness() {
+                let id = claimant.id();
+                *last_rejection = Some(format!("the witness {id} leads until another member can take over"));
+                continue;
+            }
             match self.confirm(claimant) {
                 Ok(primary) => {
                     self.last_primary = primary.id();

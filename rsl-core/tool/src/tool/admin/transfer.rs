@@ -18,13 +18,14 @@ const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Make a named member the primary of a running set.
 ///
-/// That member first applies its backlog. The writes may be slowed meanwhile, and wait for up to 2 s if it
-/// stalls. Requests then wait for up to a second and three round trips, which is at most 4 s. No replica
-/// restarts. The command needs the setting `admin` at the primary or at that member. Exit code 0: it leads;
-/// 1: it does not.
+/// An overloaded primary first works off its waiting writes, for up to 10 s. The member then applies its
+/// backlog. The writes may be slowed meanwhile, and wait for up to 2 s if it stalls. Requests then wait for
+/// up to a second and three round trips, which is at most 4 s. No replica restarts. The command needs the
+/// setting `admin` at the primary or at that member. Exit code 0: it leads; 1: it does not.
 ///
 /// The command gives up after 15 s without progress on the backlog. The member can still take over within
-/// about ten seconds after that.
+/// about ten seconds after that. It keeps the lead despite a higher `lead_priority` of others, until it loses
+/// the lead for another reason. A witness cannot be named.
 #[derive(Debug, clap::Args)]
 pub struct TransferArgs {
     #[command(flatten)]
@@ -40,6 +41,7 @@ impl TransferArgs {
         let id = self.id;
         let mut transfer = Transfer { id, last_ordered: None, backlog: Backlog::Unknown };
         self.common.run("transfer", |set| {
+            set.refuse_witness(id, "cannot be handed the lead")?;
             set.wait(TRANSFER_TIMEOUT, |set| transfer.poll(set))?;
             Ok(Done::new(
                 escaped(format_args!("member {id} is the primary")),
@@ -65,6 +67,11 @@ impl Transfer {
         if let Some(successor) = &successor
             && successor.leads()
         {
+            // A member that leads by chance needs the order too, or it would yield to a higher priority.
+            if self.last_ordered.is_none() && successor.takes_commands().is_ok() {
+                successor.command(&Request::Transfer(id))?;
+                self.last_ordered = Some(Instant::now());
+            }
             return Ok(match set.confirm(successor) {
                 Ok(_) => Step::Done(()),
                 Err(why) => Step::Waits(why),

@@ -5,6 +5,7 @@ use std::io::IsTerminal as _;
 use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressStyle};
+use rsl_core::replica::Absence;
 use rsl_core::types::{MemberId, MemberSet, Node};
 use rsl_core_node::{is_met, is_settled};
 use rsl_core_protocol::wire::Obstacle;
@@ -141,7 +142,8 @@ fn is_cancelled(first: &Wanted, last: &Wanted) -> bool {
 fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, String> {
     let begun = Instant::now();
     let mut is_repeated = false;
-    let mut last_obstacle = None::<Obstacle>;
+    let mut awaits_new_member = false;
+    let mut last_report = None::<String>;
     let configuration_at_start = set.configuration;
     let mut before_cancel = None::<Wanted>;
     let submitted = set.wait(set.timeout, |set| {
@@ -166,7 +168,15 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
         };
 
         let answer = member.ask(&request, set.timeout.saturating_sub(begun.elapsed()));
-        is_repeated = true;
+        // The process of a new member may still be starting. The set has recorded nothing then.
+        if let Ok((Answer::Failed(why), _)) = &answer
+            && why.contains(&Absence::Silent.to_string())
+        {
+            bar.set_message(super::escaped(why));
+            (awaits_new_member, last_report) = (true, Some(why.clone()));
+            return Ok(Step::Waits(why.clone()));
+        }
+        (is_repeated, awaits_new_member) = (true, false);
         match answer {
             Ok((Answer::Wanted(wanted), _)) => Ok(Step::Done(*wanted)),
             Ok((Answer::Waits(obstacle), _)) => {
@@ -175,7 +185,7 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
                 }
                 let awaited = contact_awaited(set, &obstacle, member.id());
                 let why = show_obstacle(bar, &obstacle, &awaited);
-                last_obstacle = Some(obstacle);
+                last_report = Some(obstacle.to_string());
                 Ok(Step::Waits(why))
             }
             Ok((Answer::Refused(obstacle), _)) => Err(refusal(edit, &obstacle)),
@@ -184,14 +194,14 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
                 report.or_else(report_of_cancelled).map(Step::Done).ok_or(why)
             }
             Ok(_) => Err(format!("member {} gives an answer of another kind", member.id())),
-            Err(Unanswered(why)) => Ok(Step::Waits(match &last_obstacle {
-                Some(obstacle) => format!("{why}; the last report was: {obstacle}"),
+            Err(Unanswered(why)) => Ok(Step::Waits(match &last_report {
+                Some(report) => format!("{why}; the last report was: {report}"),
                 None => why,
             })),
         }
     });
     match submitted {
-        Err(why) if begun.elapsed() >= set.timeout => Err(format!(
+        Err(why) if begun.elapsed() >= set.timeout && !awaits_new_member => Err(format!(
             "{why}; run this command again: the set may not have recorded the change, and beside a legacy member it never continues by itself"
         )),
         other => other,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use rsl_core::replica::make_private;
+use rsl_core::replica::make_archive_private;
 use rsl_core::types::{Decree, SetId};
 use rsl_core_storage::Disk;
 
@@ -41,7 +41,7 @@ pub(super) fn run(args: &Args, disk: &Arc<dyn Disk>, progress: &Progress) -> Res
     let _lock = resume::lock(&**disk, &args.dir).map_err(|why| in_dir(&why))?;
     let outline = Outline::read(disk, &args.dir, Depth::Headers).map_err(|why| in_dir(&why))?;
     if outline.is_none() {
-        make_private(&args.dir);
+        make_archive_private(&args.dir);
     }
     let open =
         |set| Store::open(disk, &args.dir, set, outline.as_ref(), system_clock()).map_err(|why| in_dir(&why));
@@ -125,7 +125,8 @@ fn identify(
             if first_answer.get_or_insert_with(Instant::now).elapsed() >= IDENTITY_TIMEOUT {
                 return Err(format!(
                     "the set at {address} has no identity, so an archive could not tell it from another set. It gets \
-                     one when all its members run this library (see docs/ADMINISTRATION.md#identity-of-a-set)"
+                     one when its primary and a majority run this library. Until then, use `rsl backup` (see \
+                     docs/ADMINISTRATION.md#identity-of-a-set)"
                 ));
             }
         } else if let Some(store) = existing.filter(|store| !store.members.is_empty()) {

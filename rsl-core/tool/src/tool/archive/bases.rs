@@ -113,7 +113,7 @@ impl Saved {
         }
         (does_member_answer && round < self.at + UNOFFERED_CHECKPOINT_PAUSE).then(|| {
             State::Waits(format!(
-                "no member that answers offers the checkpoint that member {} has saved. While max_set_version \
+                "no member that answers offers the checkpoint that member {} has saved. While an unfinished upgrade \
                  holds the set's version, a newer build offers none: end the hold, or use `rsl backup` meanwhile \
                  (see docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap)",
                 self.member

@@ -114,7 +114,8 @@ pub(super) struct View {
     /// When the round began, and when it ended.
     pub(super) begun: Instant,
     pub(super) ended: Instant,
-    /// The replicas with the identity of the set, secondaries first. Some may be former members.
+    /// The replicas with the identity of the set, secondaries first, and witnesses last. Some may be former
+    /// members.
     pub(super) members: Vec<Member>,
     /// The last decree that one of them knows to be chosen.
     pub(super) passed: Decree,
@@ -336,7 +337,8 @@ impl View {
                 members.push(member);
             }
         }
-        members.sort_by_key(|member| (!member.is_secondary(), !member.is_primary()));
+        members
+            .sort_by_key(|member| (member.answer.is_witness(), !member.is_secondary(), !member.is_primary()));
 
         let passed = members.iter().filter_map(|member| Some(member.description.as_ref()?.passed)).max();
         let passed = passed.unwrap_or_default();

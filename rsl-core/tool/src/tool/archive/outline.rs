@@ -16,6 +16,7 @@ use super::index::{Index, IndexError};
 use super::names::{Base, INDEX, Listing, segment_name};
 use super::segment::{Entry, Extent, Fault, Header, Reader};
 use super::standing::{Decisions, Held, Standing};
+use crate::tool::inspect::compressed::unpacked_len;
 
 pub(super) const NO_LIMIT: Decree = Decree(u64::MAX);
 
@@ -364,10 +365,13 @@ impl Outline {
 }
 
 pub(super) fn check_base(disk: &dyn Disk, dir: &Path, base: &Base, depth: Depth) -> Result<(), String> {
-    let check = || {
-        let mut state = CheckpointReader::open(disk, &dir.join(base.name()))?;
-        state.expect_decree(base.decree)?;
-        if depth == Depth::Everything { state.verify_rest() } else { Ok(()) }
-    };
-    check().map_err(|why| format!("{}: {why}", base.name()))
+    let failed = |why: &dyn std::fmt::Display| format!("{}: {why}", base.name());
+    let open = || CheckpointReader::open(disk, &dir.join(base.name())).map_err(|why| failed(&why));
+    let mut state = open()?;
+    state.expect_decree(base.decree).map_err(|why| failed(&why))?;
+    if depth == Depth::Everything {
+        state.verify_rest().map_err(|why| failed(&why))?;
+        unpacked_len(open()?).map_err(|why| failed(&why))?;
+    }
+    Ok(())
 }

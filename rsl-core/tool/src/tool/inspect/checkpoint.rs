@@ -18,6 +18,7 @@ use rsl_core_protocol::wire::{Checksum, DecodeError, RawHeader, Vote, message_ch
 use rsl_core_storage::StoredPosition;
 
 use super::app::Payload;
+use super::compressed::unpacked_len;
 use super::log::{ChecksumState, count_garbage_in_ids, kind};
 use super::store;
 
@@ -345,6 +346,8 @@ pub struct CheckpointView {
     pub payload: Option<Payload>,
     /// The position of a state on disk, if the body only points to one.
     pub store: Option<StoredPosition>,
+    /// The size of the service's own bytes, if the body has them compressed and undamaged.
+    pub unpacked_len: Option<u64>,
     /// What is wrong, one line each.
     pub problems: Vec<String>,
 }
@@ -362,6 +365,7 @@ impl CheckpointView {
             blocks: None,
             payload: None,
             store: store::pointer_in(path),
+            unpacked_len: None,
             problems: Vec::new(),
         };
         let checkpoint = match Checkpoint::open(path) {
@@ -380,6 +384,10 @@ impl CheckpointView {
             }
             if checkpoint.state_saved() {
                 view.payload = Some(Payload::read(BodyReader::open(path, next.header_len, block_size)?)?);
+                match unpacked_len(BodyReader::open(path, next.header_len, block_size)?) {
+                    Ok(len) => view.unpacked_len = len,
+                    Err(why) => view.problems.push(why),
+                }
             }
         }
         for block in view.blocks.iter().flatten().filter(|block| !block.checksum_ok) {

@@ -253,6 +253,7 @@ impl Entry<'_> {
                     Basis::Majority => "digest",
                     Basis::OlderBuild(_) => "older-digest",
                     Basis::Operator => "chosen-digest",
+                    Basis::Tie => "tied-digest",
                 };
                 format!("{name}={}:{:016x}", record.decree, record.digest)
             }

@@ -18,6 +18,7 @@
 pub mod app;
 pub mod checkpoint;
 mod commands;
+pub(crate) mod compressed;
 pub mod dir;
 pub mod identity;
 mod json;

@@ -155,6 +155,7 @@ fn fields(checkpoint: &Checkpoint, view: &CheckpointView) -> Value {
         Some(Payload::DamagedHost(_) | Payload::Foreign) | None => Value::Null,
     };
     out.insert("app".into(), app);
+    out.extend(view.unpacked_len.map(|len| ("compressedFrom".into(), len.into())));
     out.extend(view.store.map(|position| ("store".into(), store::to_json(position))));
     out.into()
 }

@@ -113,6 +113,9 @@ impl<W: Write> ShowText<W> {
         if let Some(position) = view.store {
             self.pair("state", format!("none: the file only points to a state on disk, at {position}"))?;
         }
+        if let Some(len) = view.unpacked_len {
+            self.pair("state", format!("compressed from {len} bytes, so release 2.0.0 cannot load it"))?;
+        }
         match &view.payload {
             Some(Payload::Host(state)) => self.pair("reference host", state_json(state)),
             Some(Payload::DamagedHost(why)) => self.pair("reference host", format!("damaged: {why}")),

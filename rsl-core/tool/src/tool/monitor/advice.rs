@@ -220,6 +220,7 @@ pub(super) mod tests {
             checkpoint: None,
             set: None,
             is_legacy: true,
+            is_witness: false,
             unready: None,
             is_described: false,
         })

@@ -35,6 +35,7 @@ pub(super) struct ReplicaStatus {
     /// The set that it belongs to, once its members have agreed on it. Legacy replicas do not know it.
     pub(super) set: Option<String>,
     pub(super) is_legacy: bool,
+    pub(super) is_witness: bool,
     /// Why it is not ready, if it has described itself.
     pub(super) unready: Option<String>,
     /// It has described itself, which a legacy replica cannot do.
@@ -59,6 +60,7 @@ impl ReplicaStatus {
                 .then_some((log.checkpointed_decree.0, log.checkpoint_size)),
             set: answer.settled_set().map(|set| set.to_string()),
             is_legacy: announcement.is_none(),
+            is_witness: answer.is_witness(),
             is_described: description.is_some(),
             unready: description.map(|description| description.unready.clone()).filter(|why| !why.is_empty()),
         }

@@ -17,7 +17,7 @@ use super::advice::{Advice, Urgency, advice};
 use super::health::{State, health};
 use super::history::{History, PRIMARY, SECONDARY};
 use super::swap::reasons_against_swap;
-use crate::tool::ask::{first_decree, role};
+use crate::tool::ask::{first_decree, marked_role, role};
 
 /// The interval between redraws and keyboard polls.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
@@ -73,7 +73,7 @@ impl Cells {
                 // The advice says why.
                 Err(_) => cells.push("no answer".to_owned()),
                 Ok(status) => cells.extend([
-                    role(status.role),
+                    marked_role(&role(status.role), status.is_witness),
                     status.decree.to_string(),
                     (latest.newest() - status.decree).to_string(),
                     format!("{}{}", status.version, if status.is_legacy { ", legacy" } else { "" }),

@@ -111,6 +111,7 @@ fn replica_state(
             "address": address,
             "member": status.member,
             "role": role(status.role),
+            "witness": status.is_witness,
             "decree": status.decree.to_string(),
             "lag": newest - status.decree,
             "ballot": format!("{} of {}", status.ballot, status.ballot_of),
@@ -208,6 +209,7 @@ mod tests {
             checkpoint: Some((1, 1)),
             set: None,
             is_legacy: true,
+            is_witness: false,
             unready: None,
             is_described: false,
         };

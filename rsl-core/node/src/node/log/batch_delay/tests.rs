@@ -298,12 +298,14 @@ fn forwarded_requests_are_batched() {
     let forward = |count| {
         for _ in 0..count {
             let (payload, token) = (Bytes::from_static(b"x"), crate::engine::RequestToken(1));
-            request_queue.forward(crate::engine::Write { payload, token, until: at(1_000_000) }).unwrap();
+            request_queue
+                .write(crate::engine::Write { payload, token, until: Some(at(1_000_000)) }, None)
+                .unwrap();
         }
         request_queue.is_due()
     };
     let taken = |batch_delay: &mut BatchDelay, micros| {
-        batch_delay.take(at(micros), Role::Secondary, &request_queue).forwards.len()
+        batch_delay.take(at(micros), Role::Secondary, &request_queue).writes.writes.len()
     };
     assert!(forward(2));
     assert_eq!((taken(&mut batch_delay, 0), taken(&mut batch_delay, 1)), (2, 0));

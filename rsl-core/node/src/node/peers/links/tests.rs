@@ -37,7 +37,6 @@ fn status() -> Message {
 fn announcement(limit: u32) -> Announcement {
     let mut announcement =
         Announcement::new(1, DirectoryId::from_bytes([1; 16]).unwrap(), Ipv4Addr::LOCALHOST, 1, 1);
-    announcement.features |= Announcement::RECEIPTS;
     announcement.max_vote_len = NonZeroU32::new(limit);
     announcement
 }

@@ -117,8 +117,8 @@ impl Member {
 
         let generations = &mut identity.generations;
         let Some(caller) = arrival.caller.as_ref().filter(|caller| caller.voting_status.is_some()) else {
-            // Only the legacy library and early releases announce no voting status. They keep no generation,
-            // so the remembered one becomes meaningless once such a process is known to run the member.
+            // Only the legacy library announces no voting status. It keeps no generation, so the remembered
+            // one becomes meaningless once such a process is known to run the member.
             if trusted_held.is_some() {
                 generations.forget(arrival.member);
             }

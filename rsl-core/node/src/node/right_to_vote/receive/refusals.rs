@@ -142,7 +142,7 @@ impl Member {
     }
 
     /// Sends a `Reminder`, which tells the sender whether this replica accepts its messages. Does nothing if
-    /// the sender's release does not support `Reminder`.
+    /// the sender runs the legacy library.
     #[cold]
     pub(super) fn send_reminder(
         &self,

@@ -113,9 +113,12 @@ impl Service {
         let Some(kind) = shared.digest_kind() else { return };
         let is_like_own = |report| digest_kind(report).is_some_and(|other| kind.is_like(other));
         let can_judge = |report| is_like_own(report) && is_sound(report);
-        // This state can be checked if a majority, with this member, computes digests in the same way.
+        // This state can be checked if a majority, with this member, computes digests in the same way. A
+        // witness opposes no digest.
         let can_be_judged = cx.members.has_majority(|member| {
-            member == cx.settings.engine.member || self.report_of(member).is_some_and(can_judge)
+            member == cx.settings.engine.member
+                || self.witnesses.contains(&member)
+                || self.report_of(member).is_some_and(can_judge)
         });
         shared.can_be_judged.store(can_be_judged, Ordering::Relaxed);
         let prevents_agreement = |member: &MemberId| {
@@ -155,6 +158,9 @@ impl Service {
     pub(crate) fn awaited_check(&self, cx: &Context) -> Option<String> {
         // A service without digests has no check to wait for.
         cx.state.service.digest_kind()?;
+        if Service::leads_in_tie(cx) {
+            return None;
+        }
         let finished = cx.state.progress.finished();
         let applied = cx.state.service.applied.lock();
         // While the member catches up, an earlier match is not enough, because the digest must also cover the
@@ -165,7 +171,15 @@ impl Service {
         }
         let awaited = "it has yet to reproduce an agreed digest of the state";
         Some(match &applied.failed_digest {
-            Some(why) => format!("{awaited}, and {why} (see docs/RECOVERY.md#a-state-contradicts-the-log)"),
+            // The probes show this to anybody, so it leaves out the application's words.
+            Some(_) => format!(
+                "{awaited}, and its digest fails, for a reason that its log and `rsl check` give \
+                 (see docs/RECOVERY.md#a-state-contradicts-the-log)"
+            ),
+            None if applied.agreement.is_tied() => format!(
+                "{awaited}, and there is none until the members that run the service agree, or you run \
+                 `rsl choose-state` (see docs/RECOVERY.md#the-full-members-differ)"
+            ),
             None => format!("{awaited}, as is normal after a start; `rsl check` asks for one at once"),
         })
     }

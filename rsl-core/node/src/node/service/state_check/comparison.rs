@@ -181,6 +181,18 @@ impl Comparison {
 }
 
 impl Service {
+    /// Drops the answers and digests of the members that have executed other requests. They differ for that
+    /// reason, and no later report of such a member is accepted. Beside a witness, the remaining full member
+    /// would have no majority against them.
+    pub(crate) fn forget_results_of_other_logs(&mut self, histories: &Differences) {
+        for (member, heard) in &mut self.heard {
+            if histories.of(*member).is_some() {
+                heard.report.answers.clear();
+                heard.report.digests.clear();
+            }
+        }
+    }
+
     /// Compares this replica with the other members. Returns the most serious difference between their
     /// answers to commands, and the most serious difference between their states.
     pub(crate) fn compare(&mut self, cx: &Context, now: Instant) -> Vec<Finding> {
@@ -188,7 +200,7 @@ impl Service {
         let Some(traits) = shared.traits.get() else {
             return Vec::new();
         };
-        if cx.state.progress.lacks_state() {
+        if cx.state.progress.lacks_state() || cx.settings.engine.is_witness {
             return Vec::new();
         }
         let own = cx.settings.engine.member;

@@ -7,6 +7,12 @@
 //!    with the same bug must not outvote the one that still runs the old build.
 //! 3. The differing digest of that older build, as an *objection*. It halts the upgrade.
 //!
+//! A witness has no digest, so the majority is one of the full voters. A set with a witness can serve without
+//! that majority, and has two more cases [V7-74]:
+//!
+//! 4. A *tie*, if the running full voters differ.
+//! 5. The primary's digest, if nobody opposes it, and the others have been awaited for long enough.
+//!
 //! A service without digests gets another record, `Kind::Readable`. It says up to which decree the commands
 //! are no longer checked for unknown fields [V7-53].
 
@@ -17,8 +23,8 @@ use crate::node::peers::Peers;
 use crate::node::service::Service;
 use crate::service_data::{Basis, DigestRecord, Kind};
 use crate::state_check::{Applied, DigestKind};
-use crate::types::Decree;
-use crate::wire::{ServiceReport, StateReport};
+use crate::types::{Decree, RareBranch};
+use crate::wire::{Checked, ServiceReport, StateReport};
 
 /// A running voting member that computes digests, and whose state is not known to be wrong.
 #[derive(Clone, Copy, Debug)]
@@ -73,6 +79,19 @@ struct Voters<'a> {
     /// The application version to assume for connected voters that have not reported theirs yet. This is the
     /// set's version, because their builds may be that old. `None` if all connected voters have reported.
     unreported_version: Option<u32>,
+    /// Set if the set has a voting witness, and the log has no open dispute.
+    witnessed: Option<Witnessed<'a>>,
+}
+
+/// What decides in a set with a witness, if no majority of the full voters does.
+#[derive(Clone, Copy, Debug)]
+struct Witnessed<'a> {
+    primary: Voter<'a>,
+    /// The lowest number of full voters in a majority of all voters.
+    fewest: usize,
+    /// The state of a running voter contradicts the log. Too few members may have agreed on that digest.
+    has_contradicted_voter: bool,
+    is_over_waiting: bool,
 }
 
 impl Voters<'_> {
@@ -83,12 +102,37 @@ impl Voters<'_> {
         let decrees: BTreeSet<Decree> = all.filter(|decree| *decree > after).collect();
         let chosen: Vec<&Voter<'_>> = self.sound.iter().filter(|voter| voter.is_chosen).collect();
         decrees.into_iter().rev().find_map(|decree| match chosen[..] {
-            [] => self.agreed(decree).or_else(|| self.objection(decree)),
+            [] => self
+                .agreed(decree)
+                .or_else(|| self.objection(decree))
+                .or_else(|| self.without_majority(decree)),
             [only] => only.record(decree, Basis::Operator),
             // Operators have marked the states of several members as correct. Write no digest to the log
             // until only one choice remains.
             _ => None,
         })
+    }
+
+    /// A tie or an unopposed digest at this decree.
+    fn without_majority(&self, decree: Decree) -> Option<DigestRecord> {
+        let Witnessed { primary, fewest, has_contradicted_voter, is_over_waiting } = self.witnessed?;
+        let record = primary.record(decree, Basis::Majority)?;
+        let comparable = || self.sound.iter().filter(|voter| voter.kind.is_like(primary.kind));
+        let holders = || comparable().filter(|voter| voter.has_computed(record));
+        let awaited = comparable().filter(|voter| voter.digest_at(decree).is_none()).count();
+        let is_opposed = has_contradicted_voter || holders().count() + awaited < comparable().count();
+        if is_opposed {
+            // A digest that is still on its way may complete a majority.
+            return (awaited == 0 || is_over_waiting).then(|| {
+                RareBranch::DigestsTied.reached();
+                DigestRecord { basis: Basis::Tie, ..record }
+            });
+        }
+        if !is_over_waiting || holders().count() < fewest || self.awaits_older_build(record, primary.kind) {
+            return None;
+        }
+        RareBranch::DigestUnopposed.reached();
+        Some(DigestRecord { since: holders().map(|voter| voter.kind.since).max()?, ..record })
     }
 
     /// The version of the oldest build that has computed the digest in `record`.
@@ -177,7 +221,7 @@ impl Service {
     ) -> Option<Kind> {
         let own = cx.settings.engine.member;
         let own_state = self.state_report(cx, applied);
-        let voter_ids = || cx.members.voters().map(|node| node.id);
+        let voter_ids = || cx.members.full_voters().map(|node| node.id);
         let majority = voter_ids().count() / 2 + 1;
         let reports = || voter_ids().filter_map(|member| self.report_of(member));
         if !applied.has_digest() {
@@ -194,9 +238,19 @@ impl Service {
         let can_report = |member| self.connected.contains(&member) && !peers.links.has_yet_to_join(member);
         let has_not_reported =
             |member| member != own && can_report(member) && self.report_of(member).is_none();
+        let all_voters = cx.members.voters().count();
+        let witnesses = all_voters - voter_ids().count();
+        let may_stand_in = witnesses > 0 && !applied.agreement.is_disputed();
+        let witnessed = own_voter.filter(|_| may_stand_in).map(|primary| Witnessed {
+            primary,
+            fewest: (all_voters / 2 + 1).saturating_sub(witnesses),
+            has_contradicted_voter: reports().any(|report| report.checked == Some(Checked::Contradicted)),
+            is_over_waiting: self.solitude.is_over_waiting(),
+        });
         let voters = Voters {
             sound: other_voters.chain(own_voter).collect(),
             majority,
+            witnessed,
             unreported_version: voter_ids().any(has_not_reported).then_some(applied.rules.version),
         };
         voters.newest_record(applied.agreement.newest()).map(Kind::Digest)
@@ -216,7 +270,7 @@ mod tests {
 
     /// The digest that a set of three records when only these voters run.
     fn recorded(sound: &[Voter<'_>], unreported_version: Option<u32>) -> Option<(u64, Basis)> {
-        let voters = Voters { sound: sound.to_vec(), majority: 2, unreported_version };
+        let voters = Voters { sound: sound.to_vec(), majority: 2, unreported_version, witnessed: None };
         assert_eq!(voters.newest_record(Decree(5)), None);
         voters.newest_record(Decree(4)).map(|record| (record.digest, record.basis))
     }
@@ -245,6 +299,46 @@ mod tests {
             assert_eq!(recorded(voters, None), record, "{voters:?}");
         }
         assert_eq!([1, 2].map(|unknown| recorded(&[voter(2, Y); 2], Some(unknown))), [None, agreed]);
+    }
+
+    /// The record of the first of `sound`, as the primary of a set with `full` full voters and one witness.
+    fn recorded_beside_witness(
+        full: usize,
+        sound: &[Voter<'_>],
+        has_contradicted_voter: bool,
+        is_over_waiting: bool,
+    ) -> Option<Basis> {
+        let witnessed =
+            Some(Witnessed { primary: sound[0], fewest: full / 2, has_contradicted_voter, is_over_waiting });
+        let voters =
+            Voters { sound: sound.to_vec(), majority: full / 2 + 1, unreported_version: None, witnessed };
+        voters.newest_record(Decree(4)).map(|record| record.basis)
+    }
+
+    /// [V7-74]
+    #[test]
+    fn beside_a_witness_a_digest_counts_if_nobody_opposes_it_in_time() {
+        let (agreed, tie) = (Some(Basis::Majority), Some(Basis::Tie));
+        let (x, y, awaited) = (voter(1, X), voter(1, Y), voter(1, &[]));
+        // The results are those at once, and after the wait for the others.
+        for (full, sound, expected) in [
+            (2, &[x, x][..], [agreed, agreed]),
+            (2, &[x], [None, agreed]),
+            (2, &[x, awaited], [None, agreed]),
+            (2, &[x, y], [tie, tie]),
+            (2, &[voter(2, Y), x], [Some(Basis::OlderBuild(1)); 2]),
+            (2, &[voter(2, Y), awaited], [None, None]),
+            (4, &[x, x], [None, agreed]),
+            (4, &[x], [None, None]),
+            (4, &[x, x, y, y], [tie, tie]),
+            (4, &[x, x, y, awaited], [None, tie]),
+            (4, &[y, x, x, x], [agreed, agreed]),
+        ] {
+            let found = [false, true].map(|is_over| recorded_beside_witness(full, sound, false, is_over));
+            assert_eq!(found, expected, "{sound:?}");
+        }
+        assert_eq!(recorded_beside_witness(2, &[x], true, true), tie);
+        assert_eq!(recorded_beside_witness(4, &[x, x, x], true, false), agreed);
     }
 
     /// [V7-58]

@@ -1,14 +1,12 @@
 //! Lets a new service begin a set from the empty state only on purpose [V7-69].
 //!
 //! Lost disks, a wrong path and changed ids all look like a new set, and no member's answer can tell the
-//! difference. So an operator *marks* the directories of the founders with `rsl init`. A set on loopback
-//! needs no mark, and a ported service begins as the legacy library does.
+//! difference. So an operator *marks* the directories of the founders with `rsl init`. A ported service
+//! begins as the legacy library does.
 
 use super::wait::Wait;
 use crate::engine::bootstrap::is_bootstrapped;
 use crate::engine::context::Context;
-use crate::engine::settings::Parameters;
-use crate::types::{MemberSet, Node};
 
 /// What the disk says about whether an empty directory is meant to begin a set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,15 +19,6 @@ pub struct FoundingSigns {
     pub nearby_history: Option<String>,
 }
 
-impl Parameters {
-    /// Whether this replica needs the mark of `rsl init` to found a set with these members. They may have
-    /// come from a Bootstrap call, so that the settings do not have their addresses.
-    #[must_use]
-    pub fn needs_mark(&self, members: &MemberSet) -> bool {
-        self.is_new_service && (self.is_beyond_loopback || members.nodes.iter().any(Node::is_beyond_loopback))
-    }
-}
-
 impl FoundingSigns {
     /// Decides whether this replica may be a founder, as far as its own disk and settings can tell.
     pub(super) fn judge(&self, cx: &Context) -> Result<(), Wait> {
@@ -40,7 +29,7 @@ impl FoundingSigns {
         if let Some(path) = &self.nearby_history {
             return Err(Wait::NearbyHistory { path: path.clone() });
         }
-        if !self.is_marked && cx.settings.needs_mark(&cx.configuration.members) {
+        if !self.is_marked {
             return Err(Wait::Mark { command: self.init_command.clone() });
         }
         Ok(())

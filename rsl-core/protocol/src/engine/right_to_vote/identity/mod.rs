@@ -29,7 +29,7 @@ use sender_filter::{Expected, MemberList, SenderFilter};
 
 use crate::engine::{ConnectionId, Direction, Limits, Origin, PeerLink, Role};
 use crate::types::{Ballot, Configuration, DirectoryId, Instant, MemberId, MemberMap, SetClaim, SetId};
-use crate::wire::{Announcement, Message, Refusal, Statement, Supplement, VotingStatus};
+use crate::wire::{Announcement, Message, Refusal, Release, Statement, Supplement, VotingStatus};
 
 /// How long to wait before retrying a failed write of the identity file.
 const STORE_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -219,6 +219,12 @@ impl SetIdentity {
         self.sender_filter.caller(from, member)
     }
 
+    /// The features of the process on this connection. They are 0 if it has announced none.
+    #[must_use]
+    pub fn features_on(&self, connection: ConnectionId) -> u64 {
+        self.sender_filter.features_on(connection)
+    }
+
     /// Whether a status message has arrived on the connection of this message, so that its sender has been
     /// checked.
     #[must_use]
@@ -402,12 +408,6 @@ impl SetIdentity {
         (has_its_ip && has_its_port) || self.sender_filter.answers_at_address(member, incarnation)
     }
 
-    /// Whether all other members of the configuration have announced this feature.
-    #[must_use]
-    pub(crate) fn all_have(&self, feature: u64) -> bool {
-        self.features().all(|(_, features)| features.is_some_and(|features| features & feature != 0))
-    }
-
     /// Returns the other members, each with the feature bits that it announced last. The value is 0 for a
     /// legacy member, and `None` if this replica has not heard from the member.
     pub fn features(&self) -> impl Iterator<Item = (MemberId, Option<u64>)> + '_ {
@@ -418,14 +418,15 @@ impl SetIdentity {
         })
     }
 
-    /// Whether a primary may start pipelining. All other members must be connected, and must have announced
-    /// support for protocol version 7. `links` are the connections to those members.
+    /// Whether a primary may start pipelining. All other members must be connected, and must be known to run
+    /// this library. `links` are the connections to those members.
     #[must_use]
     pub fn may_pipeline(&self, links: &[PeerLink]) -> bool {
         // An announcement from a closed connection does not count, because the member may have returned to
         // the legacy library since.
         let is_present = |link: &PeerLink| link.connected && self.sender_filter.is_connected(link.member);
-        self.all_have(Announcement::LINKS) && links.iter().all(is_present)
+        let has_links = |features| Release::of(features) != Release::Legacy;
+        self.features().all(|(_, features)| features.is_some_and(has_links)) && links.iter().all(is_present)
     }
 
     /// Whether the member belongs to this set as far as this replica knows, so that its checkpoints can be

@@ -311,6 +311,11 @@ impl SenderFilter {
         }
     }
 
+    /// The features of the process on this connection. They are 0 if it has announced none.
+    pub(super) fn features_on(&self, connection: ConnectionId) -> u64 {
+        self.connections.get(&connection).copied().flatten().map_or(0, |caller| caller.features)
+    }
+
     /// The id of a replica that has announced a set identity, and that identity. Members are preferred to
     /// other replicas.
     pub(super) fn any_identity(&self) -> Option<(MemberId, SetId)> {
