@@ -34,7 +34,8 @@ impl<F: Fn() -> Arc<ServiceState>> Host for WitnessHost<F> {
     }
 
     fn save(&self, _: &mut dyn Write) -> SaveAnswer {
-        unreachable!("a witness copies its checkpoints [V7-72]")
+        tracing::error!("a witness has no state to save, and copies its checkpoints [V7-72]");
+        SaveAnswer::Failed
     }
 
     fn snapshot(&self) -> io::Result<Option<Snapshot>> {
