@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::suites::containers::output_of;
 
-/// The file behind it is sparse. A disk with less than 1 GB of free space raises an alert.
+/// Its image file is sparse. A disk with less than 1 GB of free space raises an alert.
 const SIZE: u64 = 2 << 30;
 
 pub(super) struct Disk {

@@ -105,8 +105,8 @@ impl fmt::Display for Wait {
                  members, or with the present members of that set",
             ),
             Wait::OtherMembers => f.write_str(
-                "a member in its list has another list. To begin a new set, start all members with the same list; to join an existing \
-                 set, have that set add this member",
+                "a member in its list has another list. To begin a new set, start all members with the same list, and with release \
+                 3.0.0 or later if it has a witness; to join an existing set, have that set add this member",
             ),
             Wait::Answers { silent } => write!(
                 f,
