@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use rsl_tool::common::{output, signals};
 use rsl_tool::tool::{
-    admin, archive, check_upgrade, convert, decode, init, inspect, monitor, recover, settings, status,
+    admin, archive, check_upgrade, convert, decode, init, inspect, monitor, recover, roll, settings, status,
     verify, vouch, witness,
 };
 
@@ -39,6 +39,7 @@ enum Command {
     Backup(admin::BackupArgs),
     Archive(archive::Args),
     Restore(admin::RestoreArgs),
+    Roll(roll::Args),
     FinishUpgrade(admin::FinishUpgradeArgs),
     Check(admin::CheckArgs),
     ChooseState(admin::ChooseStateArgs),
@@ -58,6 +59,7 @@ enum Command {
     Settings(settings::Args),
     Upgrade(upgrade::Args),
     CheckUpgrade(check_upgrade::Args),
+    GoBack(check_upgrade::go_back::Args),
     Convert(convert::Args),
     Recover(recover::Args),
     Vouch(vouch::Args),
@@ -91,6 +93,7 @@ fn run(command: Command) -> ExitCode {
         Command::Backup(args) => args.run(),
         Command::Archive(args) => args.run(),
         Command::Restore(args) => args.run(),
+        Command::Roll(args) => args.run(),
         Command::FinishUpgrade(args) => args.run(),
         Command::Check(args) => args.run(),
         Command::ChooseState(args) => args.run(),
@@ -105,6 +108,7 @@ fn run(command: Command) -> ExitCode {
         Command::Settings(args) => args.run(),
         Command::Upgrade(args) => args.run(),
         Command::CheckUpgrade(args) => args.run(),
+        Command::GoBack(args) => args.run(),
         Command::Convert(args) => args.run(),
         Command::Recover(args) => args.run(),
         Command::Vouch(args) => args.run(),

@@ -19,6 +19,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "checkpoint",
             "backup",
             "archive",
+            "roll",
             "finish-upgrade",
             "settings",
             "completions",
@@ -29,7 +30,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         "Find and repair the mistakes of a service",
         &["check", "choose-state", "take-state", "skip", "reset-time"],
     ),
-    ("Swap the legacy library for this one", &["check-upgrade", "upgrade", "convert"]),
+    ("Swap the legacy library for this one", &["check-upgrade", "upgrade", "go-back", "convert"]),
     ("Try it", &["demo", "bench"]),
     ("Test a host, or work on the library", &["conformance", "replica", "legacy-model", "decode"]),
 ];

@@ -187,7 +187,8 @@ pub(crate) fn run_if_asked() {
     });
     if let ["--ssl-thumbs", thumbprint, ..] = options {
         let certificates = env::var("RSL_TLS_CERTS").unwrap().strip_prefix("dir:").unwrap().into();
-        let tls = migration::tls::with_certificate(thumbprint, certificates).unwrap();
+        let tls = migration::tls::with_certificate(rsl_core::replica::Tls::plain(), thumbprint, certificates)
+            .unwrap();
         settings = settings.setup(move |setup| setup.tls(tls.clone()));
     }
     if let ["--secret-file", path, ..] = options {

@@ -5,6 +5,7 @@ pub(crate) mod llvm;
 pub(crate) mod optimised;
 pub(crate) mod prerequisites;
 pub(crate) mod progress;
+pub(crate) mod roll;
 pub(crate) mod sources;
 pub(crate) mod steps;
 pub(crate) mod tools;

@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use super::Program;
 use crate::base::prerequisites::with_dotnet;
+use crate::base::roll;
 use crate::base::sources::root;
 use crate::base::steps::{Outcome, Steps};
 
@@ -246,8 +247,7 @@ impl<'a> Set<'a> {
     }
 
     fn wait_until_ready(&self) -> Result<()> {
-        let monitor = format!("{} --interval 200ms", self.page.command("--ready-for-swap")?);
-        until(|| self.run(1, &monitor).map(drop))?;
+        until(|| self.run(1, "rsl monitor $MEMBERS --ready-for-swap --interval 200ms").map(drop))?;
         for id in (1..=3).filter(|_| self.is_web) {
             until(|| self.run(1, &format!("curl --fail {}/readyz", self.web_address(id))).map(drop))?;
         }
@@ -325,10 +325,15 @@ impl<'a> Set<'a> {
         let release = self.page.requests("Upgrade")?[0];
         self.wait_for_version(1)?;
         self.run(1, self.page.command("rsl checkpoint")?)?;
-        for id in 1..=3 {
-            self.start(id, program)?;
-            self.wait_until_ready()?;
-        }
+        let line = self
+            .page
+            .command("rsl roll")?
+            .replace("ssh $MEMBER_HOST ./deploy.sh", "echo $MEMBER_ID >>orders");
+        ensure!(!line.contains("ssh"), "{line} would leave this machine");
+        let mut command = self.shell(1, &format!("{line} --lock lock --settle 0 --timeout 2m"))?;
+        let orders = self.machine(1).join("orders");
+        roll::serve(|| native::run(&mut command).map(drop), &orders, |id| self.start(id.into(), program))?;
+        self.wait_until_ready()?;
         let refusal = self.ask(1, release.0)?;
         let is_held = refusal.contains("needs version 2") && refusal.contains("finish-upgrade");
         ensure!(is_held, "while the version is held: {refusal}");

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use rsl_tool::tool::roll::{Member, Operator, Pace, Roll};
+
 use super::directory::State;
 use super::faults;
 use super::fleet::{Fleet, ReplicaSpec, STEP_TIMEOUT};
@@ -10,6 +12,8 @@ use super::operations::{
 };
 use super::plan::{Condition, Role, Side, Step, Target, Way};
 use super::recovery::recover;
+
+const ROLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The record of an executed step. A step that changes replicas one by one has a record for each.
 #[derive(Clone, Debug)]
@@ -102,6 +106,7 @@ impl<'a, 'b> StepRunner<'a, 'b> {
         match step {
             Step::Upgrade { replica, kill } => self.change_each(*replica, Change::To(Side::New), *kill),
             Step::RollBack { replica, kill } => self.change_each(*replica, Change::To(Side::Old), *kill),
+            Step::Roll { to } => self.roll(*to),
             Step::Restart { replica, kill } => self.change_each(*replica, Change::Restart, *kill),
             Step::Version { replica, to, kill } => self.change_each(*replica, Change::Version(*to), *kill),
             Step::AwaitVersion { version } => self
@@ -261,6 +266,19 @@ impl<'a, 'b> StepRunner<'a, 'b> {
         })
     }
 
+    fn roll(&mut self, to: Side) -> Result<(), String> {
+        let members = self.fleet.members.iter();
+        let addresses: Vec<String> = members.map(|index| self.fleet.list(&[*index])).collect();
+        // The rehearsal has stricter checks of its own for a replica that has started.
+        let pace = Pace {
+            interval: ROLL_INTERVAL,
+            settle: Duration::ZERO,
+            timeout: STEP_TIMEOUT,
+            allows_pause: true,
+        };
+        Roll::new(&addresses, pace, &mut Swapper { runner: self, to }).run()
+    }
+
     /// Applies a change to each replica that `target` selects.
     fn change_each(&mut self, target: Target, change: Change, kill: bool) -> Result<(), String> {
         match target {
@@ -317,6 +335,41 @@ impl<'a, 'b> StepRunner<'a, 'b> {
             Change::Restart => format!("restart {who}"),
         };
         self.record_as(StepKind::Swap, &name, |fleet| fleet.swap(&changes, kill))
+    }
+}
+
+/// The operator of a roll, which swaps the replicas of the rehearsal.
+struct Swapper<'r, 'a, 'b> {
+    runner: &'r mut StepRunner<'a, 'b>,
+    to: Side,
+}
+
+impl Swapper<'_, '_, '_> {
+    fn index_of(&self, member: &Member) -> Result<usize, String> {
+        let fleet = &self.runner.fleet;
+        let index = (0..fleet.specs.len()).find(|index| fleet.id(*index) == member.id);
+        index.ok_or_else(|| format!("the set has a member {} that the rehearsal has not started", member.id))
+    }
+}
+
+impl Operator for Swapper<'_, '_, '_> {
+    fn is_done(&mut self, member: &Member) -> Result<bool, String> {
+        Ok(self.runner.fleet.specs[self.index_of(member)?].side == self.to)
+    }
+
+    fn restart(&mut self, member: &Member) -> Result<(), String> {
+        let index = self.index_of(member)?;
+        let is_down = self.runner.fleet.specs[index].is_down;
+        self.runner.change(&[index], Change::To(self.to), is_down)
+    }
+
+    fn pause(&mut self, time: Duration) -> Result<(), String> {
+        let end = Instant::now() + time;
+        self.runner.fleet.wait_until("time to pass", STEP_TIMEOUT, |_| Ok(Instant::now() >= end))
+    }
+
+    fn report(&mut self, line: &str) {
+        self.runner.fleet.progress.announce(line);
     }
 }
 

@@ -250,7 +250,8 @@ impl Args {
         };
         hosts.old = hosts.old.clone().with_tls(&thumbprint, &certificates);
         hosts.new = hosts.new.clone().with_tls(&thumbprint, &certificates);
-        hosts.tls = tls::with_certificate(&thumbprint, certificates).map_err(Failure::Run)?;
+        // A roll asks the replicas with the settings of the process.
+        hosts.tls = tls::with_certificate(Tls::process(), &thumbprint, certificates).map_err(Failure::Run)?;
         Ok(())
     }
 

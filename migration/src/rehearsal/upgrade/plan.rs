@@ -62,6 +62,8 @@ pub(super) enum Step {
         #[serde(default)]
         kill: bool,
     },
+    /// Brings all members to this host, in the order and at the pace of `rsl roll`.
+    Roll { to: Side },
     /// Stops a replica and starts the same host again.
     Restart {
         replica: Target,

@@ -108,6 +108,7 @@ impl Plan {
             }
             Step::Relinquish => require_version(FIRST_WITH_RELINQUISH),
             Step::AwaitVersion { .. }
+            | Step::Roll { .. }
             | Step::Load { .. }
             | Step::Serve { .. }
             | Step::Checkpoint

@@ -48,6 +48,55 @@ fn a_witness_that_cannot_start_says_why() {
     assert_refused(start(&format!("{joining} --probes {}", sites.probes())), "--probes");
 }
 
+/// Without the order, the leader would yield to the higher priority as soon as that member is back [V7-71].
+#[test]
+fn a_transfer_to_the_leader_fails_if_it_cannot_be_told_to_keep_the_lead() {
+    let mut sites = Sites::stopped();
+    sites.settings.push(("admin", "off"));
+    sites.rsl("init data/1 data/2 data/3").unwrap();
+    sites.start_witness(3);
+    sites.start(2);
+    sites.start(1);
+    let leader = sites.until_ready(3, 3)["primary"].as_str().unwrap().to_owned();
+    sites.at(3, "transfer", &leader).expect("no member has a higher priority");
+
+    sites.stop(if leader == "1" { 2 } else { 1 });
+    assert_refused(sites.at(3, "transfer", &leader), "administration is off");
+}
+
+/// The roll's handover overrides the priorities, so the roll has to undo it [V7-71].
+#[cfg(unix)]
+#[test]
+fn a_roll_brings_the_lead_home() {
+    let mut sites = Sites::stopped().found();
+    let mut command = sites.command(&format!("roll {} --lock lock --settle 0 --interval 100ms", sites.list));
+    command.args([
+        "--run",
+        "echo $MEMBER_ID >>orders",
+        "--done",
+        "test -e done-$MEMBER_ID",
+        "--timeout",
+        "90s",
+    ]);
+    let mut roll =
+        command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped()).spawn().unwrap();
+    let mut orders = String::new();
+    for id in [2, 3, 1] {
+        orders += &format!("{id}\n");
+        until(|| fs::read_to_string(sites.path("orders")).is_ok_and(|text| text.len() >= orders.len()));
+        assert_eq!(fs::read_to_string(sites.path("orders")).unwrap(), orders);
+        sites.stop(id);
+        fs::write(sites.path(&format!("done-{id}")), "").unwrap();
+        sites.settings = Vec::from_iter((id == 1).then_some(("lead_priority", "7")));
+        if id == 3 { sites.start_witness(id) } else { sites.start(id) }
+    }
+    until(|| roll.try_wait().unwrap().is_some());
+    let output = roll.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && said.contains("member 1 has handed the lead to member 2"), "{said}");
+    assert_eq!(sites.until_ready(3, 3)["primary"], "1", "{said}");
+}
+
 /// [V7-71] [V7-74]
 #[test]
 fn no_command_takes_a_witness_for_a_member_with_a_state() {

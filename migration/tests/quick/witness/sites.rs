@@ -217,7 +217,7 @@ impl Sites {
         String::from_utf8(self.runtime.block_on(read).unwrap()).unwrap()
     }
 
-    fn command(&self, arguments: &str) -> Command {
+    pub(crate) fn command(&self, arguments: &str) -> Command {
         let mut command = Command::new(RSL);
         command.args(arguments.split(' ')).current_dir(&self.base).env("RSL_SECRET_FILE", "secret");
         command

@@ -175,12 +175,11 @@ fn write_private(directory: &Path, text: &str) -> std::io::Result<()> {
     Ok(file.persist(directory.join("rsl.pem")).map(drop)?)
 }
 
-/// Returns TLS settings that use a certificate from [`make_certificate`].
+/// Makes `tls` use a certificate from [`make_certificate`], and returns it.
 ///
 /// # Errors
 /// When it cannot be read.
-pub fn with_certificate(thumbprint: &str, directory: PathBuf) -> Result<Tls, String> {
-    let tls = Tls::plain();
+pub fn with_certificate(tls: Tls, thumbprint: &str, directory: PathBuf) -> Result<Tls, String> {
     tls.set_source(CertificateSource::Directory(directory)).map_err(|error| error.to_string())?;
     tls.set_thumbprints(Some(thumbprint), None, false, false).map_err(|error| error.to_string())?;
     Ok(tls)

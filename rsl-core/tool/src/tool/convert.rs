@@ -3,7 +3,7 @@
 //! reconfigurations.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -89,6 +89,16 @@ impl FromStr for Reconfiguration {
         let decree = decree.trim().parse().map_err(|_| format!("{decree} is no decree"))?;
         Ok(Reconfiguration(Decree(decree), list.parse()?))
     }
+}
+
+/// Moves the records of a journal into the logs, and cuts each log after its last record.
+pub(crate) fn prepare_for_legacy(dir: &Path) -> io::Result<ConversionPlan> {
+    let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
+    let mut conversion = Conversion::new(&disk, dir);
+    conversion.truncate = true;
+    let is_reference_host = is_host_directory(&WorkingDir::open(dir)?)?;
+    let is_dry_run = false;
+    tools::convert(&conversion, is_dry_run, &mut |state| is_usable(state, is_reference_host))
 }
 
 impl Args {

@@ -11,6 +11,7 @@ pub mod init;
 pub mod inspect;
 pub mod monitor;
 pub mod recover;
+pub mod roll;
 mod service_version;
 pub mod settings;
 pub mod status;

@@ -18,6 +18,7 @@ use compat_support::native;
 
 use self::load::Load;
 use self::stack::{Member, Stack};
+use crate::base::roll;
 use crate::base::steps::{Outcome, Steps};
 use crate::suites::examples;
 
@@ -128,21 +129,28 @@ fn lose_volume(stack: &Stack, load: &Load<'_>) -> Result<()> {
     load.progress(&MEMBERS)
 }
 
-/// The pace is that of `rollout.sh`. The set serves without each member only if the one before it counts.
+/// `rsl roll` runs in a further container, because only there the members' names resolve.
 fn replace_all(stack: &Stack, load: &Load<'_>) -> Result<()> {
-    for member in MEMBERS {
-        until("the set can spare a member", || can_spare_one(stack, member))?;
-        println!("the container of member {member} is replaced");
-        let container = stack.container(member)?;
-        docker(&["stop", "--time", "60", &container])?;
-        let code = docker(&["wait", &container])?;
-        ensure!(code == "0", "SIGTERM has ended member {member} with code {code}");
-        docker(&["rm", &container])?;
-        load.progress(&others(member))?;
-        stack.start(&[member])?;
-        load.progress(&MEMBERS)?;
-    }
-    Ok(())
+    let mut roll = stack.rsl_command(1, "roll store-1:4100 --lock /private/lock --settle 1s --timeout 2m");
+    roll.args(["--run", "echo $MEMBER_ID >>/private/orders", "--done", "test -e /private/new-$MEMBER_ID"]);
+    let private = stack.private_directory();
+    roll::serve(
+        || output_of(&mut roll).map(drop),
+        &private.join("orders"),
+        |member| {
+            println!("the container of member {member} is replaced");
+            let container = stack.container(member)?;
+            docker(&["stop", "--time", "60", &container])?;
+            let code = docker(&["wait", &container])?;
+            ensure!(code == "0", "SIGTERM has ended member {member} with code {code}");
+            docker(&["rm", &container])?;
+            // The set serves without this member only if the one before it counts.
+            load.progress(&others(member))?;
+            fs::write(private.join(format!("new-{member}")), "")?;
+            stack.start(&[member])
+        },
+    )?;
+    load.progress(&MEMBERS)
 }
 
 /// The commands are those at the top of the Compose file.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -76,7 +77,8 @@ impl Stack {
     pub(super) fn container(&self, member: Member) -> Result<String> {
         let project = format!("--filter=label=com.docker.compose.project={}", self.name);
         let service = format!("--filter=label=com.docker.compose.service=store-{member}");
-        docker(&["ps", "--all", "--quiet", &project, &service])
+        let not_beside = "--filter=label=com.docker.compose.oneoff=False";
+        docker(&["ps", "--all", "--quiet", &project, &service, not_beside])
     }
 
     fn compose_command(&self) -> Command {
@@ -93,10 +95,20 @@ impl Stack {
 
     /// Runs `rsl` in a further container, which has the member's volume and the directory `private`.
     pub(super) fn rsl_beside(&self, member: Member, arguments: &str) -> Result<String> {
+        output_of(&mut self.rsl_command(member, arguments))
+    }
+
+    pub(super) fn private_directory(&self) -> PathBuf {
+        self.directory.path().join("private")
+    }
+
+    /// The command that [`rsl_beside`](Self::rsl_beside) runs.
+    pub(super) fn rsl_command(&self, member: Member, arguments: &str) -> Command {
         let mut command = self.compose_command();
-        let private = format!("{}/private:/private", self.directory.path().display());
+        let private = format!("{}:/private", self.private_directory().display());
         command.args(["run", "-T", "--rm", "--user", "0", "--volume", &private, "--entrypoint", "rsl"]);
-        output_of(command.arg(format!("store-{member}")).args(arguments.split(' ')))
+        command.arg(format!("store-{member}")).args(arguments.split(' '));
+        command
     }
 
     pub(super) fn start(&self, members: &[Member]) -> Result<()> {

@@ -43,8 +43,9 @@ use crate::common::text_input::values::{duration, member_id};
 use crate::common::tls::TlsArgs;
 pub use skip::SkipArgs;
 pub use transfer::TransferArgs;
+pub(super) use transfer::hand_over;
 
-const MAX_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The arguments that every command for a running set has.
 #[derive(Debug, clap::Args)]

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::contact::{Contact, RUNS_LEGACY, with_reasons};
 use super::set::{Primary, Set, Step, legacy_primary_error};
 use super::{Common, Done, escaped, member_id};
+use crate::tool::ask::lead_priority;
 
 /// How long a member may take to become primary once it has applied its [`Backlog`], and the pause before it
 /// is asked again.
@@ -39,16 +40,37 @@ impl TransferArgs {
     /// Runs the command.
     pub fn run(self) -> ExitCode {
         let id = self.id;
-        let mut transfer = Transfer { id, last_ordered: None, backlog: Backlog::Unknown };
         self.common.run("transfer", |set| {
-            set.refuse_witness(id, "cannot be handed the lead")?;
-            set.wait(TRANSFER_TIMEOUT, |set| transfer.poll(set))?;
+            transfer(set, id)?;
             Ok(Done::new(
                 escaped(format_args!("member {id} is the primary")),
                 json!({ "primary": id.to_string() }),
             ))
         })
     }
+}
+
+/// Hands the lead from the primary at `address` to the member `successor`.
+pub(in crate::tool) fn hand_over(
+    address: &str,
+    successor: MemberId,
+    timeout: Duration,
+) -> Result<(), String> {
+    let primary = Contact::at(address)?;
+    let does_primary_obey = primary.would_obey();
+    let shows_progress = false;
+    let mut set = Set::open(primary, timeout, shows_progress)?;
+    // A refused order would leave a warning in the member's log.
+    if !does_primary_obey && !set.contact(successor)?.would_obey() {
+        return Err("the setting admin lets this machine give no commands".to_owned());
+    }
+    transfer(&mut set, successor)
+}
+
+fn transfer(set: &mut Set, id: MemberId) -> Result<(), String> {
+    set.refuse_witness(id, "cannot be handed the lead")?;
+    let mut transfer = Transfer { id, last_ordered: None, backlog: Backlog::Unknown };
+    set.wait(TRANSFER_TIMEOUT, |set| transfer.poll(set))
 }
 
 /// The progress of a handover.
@@ -68,7 +90,7 @@ impl Transfer {
             && successor.leads()
         {
             // A member that leads by chance needs the order too, or it would yield to a higher priority.
-            if self.last_ordered.is_none() && successor.takes_commands().is_ok() {
+            if self.last_ordered.is_none() && (successor.takes_commands().is_ok() || is_outranked(set, id)) {
                 successor.command(&Request::Transfer(id))?;
                 self.last_ordered = Some(Instant::now());
             }
@@ -140,6 +162,21 @@ impl Transfer {
         let causes = "it is down, is busy, or its application declines to lead";
         Step::Waits(with_reasons(format_args!("member {} has not taken over: {causes}", self.id), successor))
     }
+}
+
+/// Whether another voter may have a higher priority than member `id`. That of a silent one is unknown.
+fn is_outranked(set: &mut Set, id: MemberId) -> bool {
+    let survey = set.survey_full_members();
+    let priority = |contact: &Result<Contact, String>| match contact {
+        Ok(contact) => contact.findings().map(|findings| lead_priority(&findings)),
+        Err(why) if why.contains(RUNS_LEGACY) => Ok(None),
+        Err(why) => Err(why.clone()),
+    };
+    let priorities = Vec::from_iter(set.members.full_voters().map(|node| survey.get(&node.id).map(priority)));
+    // Priorities have no effect beside a library that does not know them [V7-71].
+    let have_effect = !priorities.contains(&Some(Ok(None)));
+    let own = survey.get(&id).and_then(|contact| priority(contact).ok()).flatten();
+    have_effect && priorities.iter().any(|other| !matches!(other, Some(Ok(other)) if *other <= own))
 }
 
 /// Whether a member is ready, or only its execution lags and the primary will let it catch up.

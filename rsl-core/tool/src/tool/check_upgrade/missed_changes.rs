@@ -23,7 +23,7 @@ pub(super) struct Others {
     ask: Vec<String>,
     /// Ask no other member.
     #[arg(long, conflicts_with = "ask")]
-    offline: bool,
+    pub(super) offline: bool,
     #[command(flatten)]
     tls: TlsArgs,
 }

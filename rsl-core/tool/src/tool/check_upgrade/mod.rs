@@ -1,6 +1,7 @@
 //! `rsl check-upgrade`: checks whether this library can take over a legacy replica's directory, and
 //! whether a rollback is possible. Read-only.
 
+pub mod go_back;
 mod missed_changes;
 
 use std::fs;

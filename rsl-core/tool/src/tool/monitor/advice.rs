@@ -198,16 +198,12 @@ fn check_agreement(now: &Sample, found: &mut AdviceList) {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(in crate::tool) mod tests {
     use std::time::Instant;
 
     use super::*;
 
-    pub(in crate::tool::monitor) fn status(
-        member: &str,
-        role: u32,
-        decree: u64,
-    ) -> Result<ReplicaStatus, String> {
+    pub(in crate::tool) fn status(member: &str, role: u32, decree: u64) -> Result<ReplicaStatus, String> {
         Ok(ReplicaStatus {
             member: member.to_owned(),
             role,
@@ -223,11 +219,13 @@ pub(super) mod tests {
             is_witness: false,
             unready: None,
             is_described: false,
+            process: None,
+            followers: Vec::new(),
         })
     }
 
     /// A history of samples that were taken every 10 seconds.
-    pub(in crate::tool::monitor) fn history(samples: Vec<Vec<Result<ReplicaStatus, String>>>) -> History {
+    pub(in crate::tool) fn history(samples: Vec<Vec<Result<ReplicaStatus, String>>>) -> History {
         let mut history =
             History::new((1..=samples[0].len()).map(|index| format!("host{index}:1")).collect());
         for (number, replicas) in (0u64..).zip(samples) {

@@ -13,37 +13,41 @@ use crate::tool::ask::{self, Answer};
 const MAX_SAMPLES: usize = 300;
 
 /// The role numbers of a StatusResponse [WIRE-96].
-pub(super) const INACTIVE: u32 = 0;
-pub(super) const PRIMARY: u32 = 1;
-pub(super) const SECONDARY: u32 = 2;
+pub(in crate::tool) const INACTIVE: u32 = 0;
+pub(in crate::tool) const PRIMARY: u32 = 1;
+pub(in crate::tool) const SECONDARY: u32 = 2;
 
 /// The status that one replica reported.
 #[derive(Clone, Debug)]
-pub(super) struct ReplicaStatus {
-    pub(super) member: String,
+pub(in crate::tool) struct ReplicaStatus {
+    pub(in crate::tool) member: String,
     /// The number of its role.
-    pub(super) role: u32,
-    pub(super) decree: u64,
-    pub(super) ballot: u32,
-    pub(super) ballot_of: String,
-    pub(super) configuration: u32,
-    pub(super) version: u16,
+    pub(in crate::tool) role: u32,
+    pub(in crate::tool) decree: u64,
+    pub(in crate::tool) ballot: u32,
+    pub(in crate::tool) ballot_of: String,
+    pub(in crate::tool) configuration: u32,
+    pub(in crate::tool) version: u16,
     /// The first decree in its log.
-    pub(super) log_from: u64,
+    pub(in crate::tool) log_from: u64,
     /// The decree and size of its newest checkpoint.
-    pub(super) checkpoint: Option<(u64, u64)>,
+    pub(in crate::tool) checkpoint: Option<(u64, u64)>,
     /// The set that it belongs to, once its members have agreed on it. Legacy replicas do not know it.
-    pub(super) set: Option<String>,
-    pub(super) is_legacy: bool,
-    pub(super) is_witness: bool,
+    pub(in crate::tool) set: Option<String>,
+    pub(in crate::tool) is_legacy: bool,
+    pub(in crate::tool) is_witness: bool,
     /// Why it is not ready, if it has described itself.
-    pub(super) unready: Option<String>,
+    pub(in crate::tool) unready: Option<String>,
     /// It has described itself, which a legacy replica cannot do.
-    pub(super) is_described: bool,
+    pub(in crate::tool) is_described: bool,
+    /// The random number of its process. A legacy replica has none.
+    pub(in crate::tool) process: Option<u64>,
+    /// If it leads, the members that have recently acknowledged a log entry.
+    pub(in crate::tool) followers: Vec<String>,
 }
 
 impl ReplicaStatus {
-    pub(super) fn new(answer: &Answer, description: Option<&Description>) -> ReplicaStatus {
+    pub(in crate::tool) fn new(answer: &Answer, description: Option<&Description>) -> ReplicaStatus {
         let Answer { status, announcement } = answer;
         let header = &status.header;
         let log = &status.log;
@@ -62,6 +66,12 @@ impl ReplicaStatus {
             is_legacy: announcement.is_none(),
             is_witness: answer.is_witness(),
             is_described: description.is_some(),
+            process: announcement.map(|announced| announced.incarnation),
+            followers: description
+                .iter()
+                .flat_map(|it| &it.followers)
+                .map(|(id, _)| id.to_string())
+                .collect(),
             unready: description.map(|description| description.unready.clone()).filter(|why| !why.is_empty()),
         }
     }
@@ -69,25 +79,25 @@ impl ReplicaStatus {
 
 /// The answers of all replicas at one time, in the order of their addresses.
 #[derive(Clone, Debug)]
-pub(super) struct Sample {
-    pub(super) at: Instant,
-    pub(super) replicas: Vec<Result<ReplicaStatus, String>>,
+pub(in crate::tool) struct Sample {
+    pub(in crate::tool) at: Instant,
+    pub(in crate::tool) replicas: Vec<Result<ReplicaStatus, String>>,
 }
 
 impl Sample {
     /// The replicas that answered.
-    pub(super) fn answered(&self) -> impl Iterator<Item = &ReplicaStatus> {
+    pub(in crate::tool) fn answered(&self) -> impl Iterator<Item = &ReplicaStatus> {
         self.replicas.iter().filter_map(|replica| replica.as_ref().ok())
     }
 
     /// The newest decree that any replica knows.
-    pub(super) fn newest(&self) -> u64 {
+    pub(in crate::tool) fn newest(&self) -> u64 {
         self.answered().map(|status| status.decree).max().unwrap_or(0)
     }
 }
 
 /// Strips the address from an error message, because every view shows it already.
-pub(super) fn reason(error: String) -> String {
+pub(in crate::tool) fn reason(error: String) -> String {
     let with_address = error.strip_prefix("learn port ").or_else(|| error.strip_prefix("port "));
     let without_address = with_address.and_then(|rest| rest.split_once(": "));
     without_address.map(|(_, reason)| reason.to_owned()).unwrap_or(error)
@@ -103,25 +113,25 @@ fn is_among(address: &str, others: &[String]) -> bool {
 /// The replicas' addresses and their most recent samples. A replica has the same index in `addresses`, in
 /// `ids`, and in the `replicas` of each sample.
 #[derive(Debug)]
-pub(super) struct History {
-    pub(super) addresses: Vec<String>,
-    pub(super) samples: VecDeque<Sample>,
+pub(in crate::tool) struct History {
+    pub(in crate::tool) addresses: Vec<String>,
+    pub(in crate::tool) samples: VecDeque<Sample>,
     /// The id that each address has given last, however long ago.
-    pub(super) ids: Vec<Option<String>>,
+    pub(in crate::tool) ids: Vec<Option<String>>,
     /// The members, if a replica has told them.
-    pub(super) members: Option<MemberSet>,
+    pub(in crate::tool) members: Option<MemberSet>,
     /// The number of addresses from the command line. They come first, followed by the discovered members.
     named: usize,
 }
 
 impl History {
-    pub(super) fn new(addresses: Vec<String>) -> History {
+    pub(in crate::tool) fn new(addresses: Vec<String>) -> History {
         let named = addresses.len();
         History { ids: vec![None; named], addresses, samples: VecDeque::new(), members: None, named }
     }
 
     /// Replaces the discovered members with these. The addresses from the command line stay.
-    pub(super) fn follow(&mut self, members: MemberSet) {
+    pub(in crate::tool) fn follow(&mut self, members: MemberSet) {
         self.drop_former_members(&members);
         self.add_new_members(&members);
         self.members = Some(members);
@@ -170,19 +180,19 @@ impl History {
     }
 
     /// The indexes in `addresses` of all replicas but those known to have no vote.
-    pub(super) fn voters(&self) -> impl Iterator<Item = usize> {
+    pub(in crate::tool) fn voters(&self) -> impl Iterator<Item = usize> {
         let non_voters = self.members.iter().flat_map(|set| &set.nodes).filter(|node| !node.is_voting());
         let non_voters: Vec<_> = non_voters.map(|node| Some(node.id.to_string())).collect();
         (0..self.ids.len()).filter(move |index| !non_voters.contains(&self.ids[*index]))
     }
 
     /// Names the replica at `index` by its address, and by its id if that is known.
-    pub(super) fn name(&self, index: usize) -> String {
+    pub(in crate::tool) fn name(&self, index: usize) -> String {
         let address = &self.addresses[index];
         self.ids[index].as_ref().map_or_else(|| address.clone(), |id| format!("{id} at {address}"))
     }
 
-    pub(super) fn add(&mut self, sample: Sample) {
+    pub(in crate::tool) fn add(&mut self, sample: Sample) {
         if self.samples.len() == MAX_SAMPLES {
             self.samples.pop_front();
         }
@@ -194,12 +204,12 @@ impl History {
         self.samples.push_back(sample);
     }
 
-    pub(super) fn last(&self) -> Option<&Sample> {
+    pub(in crate::tool) fn last(&self) -> Option<&Sample> {
         self.samples.back()
     }
 
     /// How long `holds` has been true without interruption, up to the latest sample.
-    pub(super) fn duration_while(&self, holds: impl Fn(&Sample) -> bool) -> Duration {
+    pub(in crate::tool) fn duration_while(&self, holds: impl Fn(&Sample) -> bool) -> Duration {
         let Some(last) = self.last() else { return Duration::ZERO };
         let first = self.samples.iter().rev().take_while(|sample| holds(sample)).last();
         first.map_or(Duration::ZERO, |first| last.at - first.at)

@@ -1,27 +1,24 @@
 //! `rsl monitor`: polls the status of legacy and new replicas without changing anything on them.
 
-mod advice;
+pub(super) mod advice;
 mod health;
-mod history;
-mod swap;
+pub(super) mod history;
+pub(super) mod swap;
 mod terminal;
+pub(super) mod watcher;
 mod web;
 
 use std::io::IsTerminal as _;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-use rsl_core::types::{Decree, MemberSet};
-use rsl_core_protocol::wire::admin::Description;
-
 use crate::common::output;
 use crate::common::text_input::values::{duration, listen_address};
 use crate::common::tls::TlsArgs;
-use crate::tool::ask;
-use history::{History, ReplicaStatus, Sample, reason};
+use history::History;
+use watcher::Watcher;
 
 /// Watch a set of replicas, old or new: who leads, who lags, and what to do about it.
 ///
@@ -43,16 +40,13 @@ pub struct Args {
     /// Serve a web page and /metrics at this address, such as 127.0.0.1:9465. There is no authentication.
     #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
     listen: Option<SocketAddr>,
-    /// Say whether one replica may be stopped now and swapped for another version: exit code 0, or 1 with the
-    /// reasons.
+    /// Say whether one replica may be stopped now: exit code 0, or 1 with the reasons. `rsl roll` makes this
+    /// check before each restart.
     #[arg(long, conflicts_with = "listen")]
     ready_for_swap: bool,
     #[command(flatten)]
     tls: TlsArgs,
 }
-
-/// The timeout for polling one replica.
-const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Args {
     /// Monitors the replicas until the user quits.
@@ -61,8 +55,8 @@ impl Args {
             output::print_error(format_args!("rsl monitor: {why}"));
             return ExitCode::from(2);
         }
-        let history = Arc::new(Mutex::new(History::new(self.replicas.clone())));
-        let mut watcher = Watcher { history: Arc::clone(&history), source: None };
+        let mut watcher = Watcher::new(History::new(self.replicas.clone()));
+        let history = Arc::clone(&watcher.history);
         let interval = self.interval;
         watcher.poll();
         if self.ready_for_swap {
@@ -148,101 +142,4 @@ fn report_swap_readiness(mut watcher: Watcher, interval: Duration) -> ExitCode {
         );
     }
     if is_ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-/// Adds samples to a history.
-struct Watcher {
-    history: Arc<Mutex<History>>,
-    /// The configuration, and the newest checkpoint, at which the members were last looked for.
-    source: Option<MemberSource>,
-}
-
-impl Watcher {
-    /// Asks every replica, and once more if they tell of further members.
-    fn poll(&mut self) {
-        let addresses_have_changed = self.sample();
-        if addresses_have_changed {
-            self.sample();
-        }
-    }
-
-    /// Adds a sample, and looks for the members if they are unknown or the configuration has changed. Returns
-    /// whether the addresses have changed.
-    fn sample(&mut self) -> bool {
-        let addresses = self.history.lock().addresses.clone();
-        let replies = ask::for_all(&addresses, |name| {
-            let (port, answer) = ask::find(name, TIMEOUT)?;
-            Ok(Reply { port, answer, description: ask::describe_at(port, &answer, TIMEOUT) })
-        });
-        let replicas = replies.iter().map(|reply| match reply {
-            Ok(reply) => Ok(ReplicaStatus::new(&reply.answer, reply.description.as_ref())),
-            Err(why) => Err(reason(why.clone())),
-        });
-        self.history.lock().add(Sample { at: Instant::now(), replicas: replicas.collect() });
-
-        let replies: Vec<Reply> = replies.into_iter().flatten().collect();
-        let Some(members) = self.discover_members(&replies) else { return false };
-        if members.nodes.is_empty() {
-            return false;
-        }
-        let mut history = self.history.lock();
-        history.follow(members);
-        history.addresses != addresses
-    }
-
-    /// The members of the newest configuration. `None` if the history has them already, or no replica tells
-    /// them.
-    fn discover_members(&mut self, replies: &[Reply]) -> Option<MemberSet> {
-        let newest = replies.iter().map(Reply::source).max()?;
-        let previous = self.source.replace(newest);
-        let is_new_configuration =
-            previous.is_none_or(|previous| previous.configuration != newest.configuration);
-        if is_new_configuration {
-            // The known members are out of date.
-            self.history.lock().members = None;
-        } else if self.history.lock().members.is_some() {
-            return None;
-        }
-
-        let mut descriptions = replies.iter().filter_map(|reply| reply.description.as_ref());
-        if let Some(current) =
-            descriptions.find(|description| description.configuration == newest.configuration)
-        {
-            return Some(current.members.clone());
-        }
-
-        // A legacy replica shows its members only in a checkpoint, which is not worth reading twice.
-        if previous == Some(newest) {
-            return None;
-        }
-        replies
-            .iter()
-            .filter(|reply| reply.source().configuration == newest.configuration)
-            .find_map(|reply| ask::members_in_checkpoint(reply.port, &reply.answer.status, TIMEOUT))
-    }
-}
-
-/// What one replica has answered to a poll.
-struct Reply {
-    /// Its learn port.
-    port: SocketAddrV4,
-    answer: ask::Answer,
-    description: Option<Description>,
-}
-
-impl Reply {
-    fn source(&self) -> MemberSource {
-        let status = &self.answer.status;
-        MemberSource {
-            configuration: status.header.configuration,
-            checkpoint: status.log.checkpointed_decree,
-        }
-    }
-}
-
-/// The configuration and the newest checkpoint of a replica, from which its members can be learned.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct MemberSource {
-    configuration: u32,
-    checkpoint: Decree,
 }

@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::advice::{Urgency, advice};
-use super::history::{History, PRIMARY, SECONDARY, Sample};
+use super::history::{History, PRIMARY, ReplicaStatus, SECONDARY, Sample};
 
 /// Replicas do not answer at the same moment, so an up-to-date one can seem to lag by this many decrees.
 const LAG_TOLERANCE: u64 = 100;
 /// An idle set chooses two heartbeats in this time.
-pub(super) const PROGRESS_WINDOW: Duration = Duration::from_secs(5);
+pub(in crate::tool) const PROGRESS_WINDOW: Duration = Duration::from_secs(5);
+/// A smaller set has no majority without one of its voters.
+pub(in crate::tool) const FEWEST_VOTERS: usize = 3;
 
 /// The reasons why stopping a replica for a swap is unsafe now. Empty if it is safe.
 pub(super) fn reasons_against_swap(history: &History) -> Vec<String> {
@@ -21,71 +23,86 @@ pub(super) fn reasons_against_swap(history: &History) -> Vec<String> {
 pub(super) fn obstacles(history: &History) -> Vec<String> {
     let Some(latest) = history.last() else { return vec!["nobody was asked yet".to_owned()] };
     let mut reasons = Vec::new();
-    let mut seen = BTreeSet::new();
-    if history.voters().count() < 3 {
+    if history.voters().count() < FEWEST_VOTERS {
         reasons.push("with fewer than 3 voting members the set stops while one is swapped".to_owned());
     }
-    for index in history.voters() {
-        let status = match &latest.replicas[index] {
-            Ok(status) => status,
-            Err(why) => {
-                reasons.push(format!("{} does not answer: {why}", history.name(index)));
-                continue;
-            }
-        };
-        let member = &status.member;
-        let is_duplicate = !seen.insert(member);
-        if is_duplicate {
-            reasons.push(format!("{member} is named twice"));
-        } else if !matches!(status.role, PRIMARY | SECONDARY) {
-            reasons.push(format!("{member} is {}", crate::tool::ask::role(status.role)));
-        } else if latest.newest() - status.decree > LAG_TOLERANCE {
-            reasons.push(format!("{member} lags by {} decrees", latest.newest() - status.decree));
-        } else if let Some(why) = &status.unready {
-            reasons.push(format!("{member} is not ready: {why}"));
-        }
-    }
+    reasons.extend(history.voters().filter_map(|index| match &latest.replicas[index] {
+        Ok(status) => lag(latest, status).or_else(|| unreadiness(status)),
+        Err(why) => Some(silence(history, index, why)),
+    }));
+    [reasons, transitions(latest), alarms(history)].concat()
+}
 
-    let primaries = latest.answered().filter(|status| status.role == PRIMARY).count();
+/// Says that the replica at `index` has not answered.
+pub(in crate::tool) fn silence(history: &History, index: usize, why: &str) -> String {
+    format!("{} does not answer: {why}", history.name(index))
+}
+
+/// Why a replica does not accept the newest log entries.
+pub(in crate::tool) fn lag(sample: &Sample, status: &ReplicaStatus) -> Option<String> {
+    let member = &status.member;
+    let distance = sample.newest() - status.decree;
+    if !matches!(status.role, PRIMARY | SECONDARY) {
+        let reason = status.unready.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+        return Some(format!("{member} is {}{reason}", crate::tool::ask::role(status.role)));
+    }
+    (distance > LAG_TOLERANCE).then(|| format!("{member} lags by {distance} decrees"))
+}
+
+pub(in crate::tool) fn unreadiness(status: &ReplicaStatus) -> Option<String> {
+    status.unready.as_ref().map(|why| format!("{} is not ready: {why}", status.member))
+}
+
+/// The signs of an election or of a change of the members.
+pub(in crate::tool) fn transitions(sample: &Sample) -> Vec<String> {
+    let mut reasons = Vec::new();
+    let primaries = sample.answered().filter(|status| status.role == PRIMARY).count();
     if primaries != 1 {
         reasons.push(format!("there are {primaries} primaries"));
     }
-    let configurations: BTreeSet<u32> = latest.answered().map(|status| status.configuration).collect();
+    let configurations: BTreeSet<u32> = sample.answered().map(|status| status.configuration).collect();
     if configurations.len() > 1 {
         reasons.push("the members have different configurations".to_owned());
     }
-    let urgent = advice(history).into_iter().filter(|advice| advice.urgency == Urgency::Alarm);
-    reasons.extend(urgent.map(|advice| advice.text));
     reasons
 }
 
-/// Names the legacy voters whose decree has not risen lately. That is the only sign of a paused legacy
-/// replica. Members with this library are exempt, because they report their own readiness, and log nothing in
-/// an idle set.
+/// The signs that the set is down, or that the addresses are not those of one set.
+pub(in crate::tool) fn alarms(history: &History) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let answered = history.last().into_iter().flat_map(Sample::answered);
+    let duplicates = answered.filter(|status| !seen.insert(&status.member));
+    let urgent = advice(history).into_iter().filter(|advice| advice.urgency == Urgency::Alarm);
+    let duplicates = duplicates.map(|status| format!("{} is named twice", status.member));
+    duplicates.chain(urgent.map(|advice| advice.text)).collect()
+}
+
 pub(super) fn stalls(history: &History) -> Vec<String> {
-    let Some(latest) = history.last() else { return Vec::new() };
+    history.voters().filter_map(|index| stall(history, index)).collect()
+}
+
+/// Says so if the replica at `index` is a legacy one whose decree has not risen lately. That is the only sign
+/// of a paused legacy replica. Members with this library are exempt, because they report their own readiness,
+/// and log nothing in an idle set.
+pub(in crate::tool) fn stall(history: &History, index: usize) -> Option<String> {
+    let latest = history.last()?;
+    let status = latest.replicas[index].as_ref().ok()?;
     // The latest sample is compared with the previous one, however old, and with all others in the window.
     let mut earlier = history.samples.iter().rev().skip(1);
     let mut recent = Vec::from_iter(earlier.next());
     recent.extend(earlier.take_while(|sample| latest.at - sample.at <= PROGRESS_WINDOW));
+    let was_lower =
+        |sample: &&Sample| sample.replicas[index].as_ref().is_ok_and(|then| then.decree < status.decree);
+    let reports_own_readiness = status.is_described;
+    if reports_own_readiness || recent.iter().any(was_lower) {
+        return None;
+    }
     let problem = if recent.is_empty() {
         "has been asked only once so far"
     } else {
         "is not seen to accept log entries: it may be paused, or cut off from the primary"
     };
-
-    let mut stalls = Vec::new();
-    for index in history.voters() {
-        let Ok(status) = &latest.replicas[index] else { continue };
-        let was_lower =
-            |sample: &&Sample| sample.replicas[index].as_ref().is_ok_and(|then| then.decree < status.decree);
-        let reports_own_readiness = status.is_described;
-        let is_seen_to_work = reports_own_readiness || recent.iter().any(was_lower);
-        if !is_seen_to_work {
-            stalls.push(format!("{} {problem}", status.member));
-        }
-    }
-    stalls
+    Some(format!("{} {problem}", status.member))
 }
 
 #[cfg(test)]

@@ -212,6 +212,8 @@ mod tests {
             is_witness: false,
             unready: None,
             is_described: false,
+            process: None,
+            followers: Vec::new(),
         };
         let mut history = History::new(vec!["host:1".to_owned()]);
         history.add(Sample { at: Instant::now(), replicas: vec![Ok(status)] });
