@@ -3,6 +3,7 @@
 pub(crate) mod contents;
 pub(crate) mod crates;
 pub(crate) mod dist;
+mod dotnet_pack;
 pub(crate) mod install;
 pub(crate) mod licences;
 pub(crate) mod linux;

@@ -10,12 +10,18 @@ use compat_support::managed::{self, GET_CORE, GET_MONO, Sdk};
 use compat_support::native;
 use compat_support::windows::STATIC_MSVC;
 
+use crate::base::prerequisites;
 use crate::base::sources::root;
+use crate::base::steps::{Outcome, Steps};
 use crate::base::tools::tool;
+use crate::packages::contents::VERSION;
+use crate::packages::dotnet_pack::{NativeFile, THIS_SYSTEM, no_registry, pack};
 use crate::packages::linux::{self, Processor};
 use crate::packages::{nuget_samples, windows_arm};
 
-/// What every package holds, and below `runtimes` the native libraries.
+const PROJECT_FILE: &str = "csharp-bindings/ManagedRSLib/ManagedRSLib.csproj";
+
+/// What every package holds beside the native files.
 const ENTRIES: &[&str] = &[
     "ManagedRSLib.nuspec",
     "lib/net40/ManagedRSLib.dll",
@@ -64,11 +70,39 @@ REFERENCES
 </Project>
 "#;
 
-/// The native libraries for Linux and Windows on x86-64.
-const LINUX: &str = "linux-x64/native/librsl.so";
-const WINDOWS: &str = "win-x64/native/rsl.dll";
+const WINDOWS: &str = "win-x64";
 
-/// Makes and checks the package; true when all is well. A native library that was not built is missing in it,
+/// Adds the step of `cargo xtask test`. It checks only what goes where, so short texts stand in for the
+/// native files.
+pub(crate) fn add_steps(steps: &mut Steps) {
+    prerequisites::with_dotnet(steps, "package ManagedRSLib", |sdk| {
+        let (built, feed) = (fresh("stand-ins")?, fresh("feed")?);
+        let mut natives = Vec::new();
+        for (runtime, names) in [
+            (THIS_SYSTEM, &["librsl.so", "rsl"][..]),
+            (WINDOWS, &["rsl.dll", "rsl.exe", "rsl.dll.lib", "rsl.lib", "rsl-host.exe"]),
+            ("win-arm64", &["rsl.dll", "rsl.exe", "rsl.dll.lib"]),
+        ] {
+            fs::create_dir(built.join(runtime))?;
+            for name in names {
+                let file = NativeFile::new(runtime, name, &built.join(runtime));
+                fs::write(&file.built, format!("{name} for {runtime}"))?;
+                natives.push(file);
+            }
+        }
+        for (present, advice) in
+            [(0, "cargo build --release -p rsl-ffi"), (1, "cargo build --release -p rsl-cli")]
+        {
+            let error =
+                pack(sdk, PROJECT_FILE, &natives[..present], &feed).err().map(|error| error.to_string());
+            ensure!(error.as_ref().is_some_and(|text| text.contains(advice)), "not {advice:?} but {error:?}");
+        }
+        check(&pack(sdk, PROJECT_FILE, &natives, &feed)?, &natives)?;
+        Ok(Outcome::check(true))
+    });
+}
+
+/// Makes and checks the package; true when all is well. A system that was not built for is missing in it,
 /// and with `complete` a failure.
 pub(crate) fn run(complete: bool) -> Result<bool> {
     let sdk = Sdk::get()?;
@@ -80,111 +114,95 @@ pub(crate) fn run(complete: bool) -> Result<bool> {
     Ok(true)
 }
 
-/// The same checks of a package that has only this library for Linux, and is put where nobody takes it for a
-/// release.
+/// The same checks of a package that has only this library and the debug build of the tool, and is put where
+/// nobody takes it for a release.
 pub(crate) fn rehearse(sdk: &Sdk, library: PathBuf) -> Result<()> {
-    make_and_use(sdk, &[(LINUX, library)], &fresh("feed")?, false)
+    let natives = [("librsl.so", library), ("rsl", native::rsl()?)];
+    let natives = natives.map(|(name, built)| NativeFile { runtime: THIS_SYSTEM, name, built });
+    make_and_use(sdk, &natives, &fresh("feed")?, false)
 }
 
 /// `feed` is the directory that gets the package.
-fn make_and_use(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path, complete: bool) -> Result<()> {
+fn make_and_use(sdk: &Sdk, natives: &[NativeFile], feed: &Path, complete: bool) -> Result<()> {
     ensure!(managed::has_mono(), "the reference assemblies of .NET Framework are missing: {GET_MONO}");
-    let package = pack(sdk, natives, feed)?;
-    println!("{}", package.display());
-    let unpacked = check(&package, natives)?;
+    let unpacked = check(&pack(sdk, PROJECT_FILE, natives, feed)?, natives)?;
+    // An older package of this version may lie in the cache.
+    let cached = managed::output().join("obj/packages/managedrslib");
+    if cached.exists() {
+        fs::remove_dir_all(&cached)?;
+    }
     use_on_mono(&unpacked)?;
-    let with_windows = natives.iter().any(|(place, _)| *place == WINDOWS);
-    let usual =
-        format!("<PackageReference Include=\"ManagedRSLib\" Version=\"{}\" />", env!("CARGO_PKG_VERSION"));
+    let with_windows = natives.iter().any(|file| file.runtime == WINDOWS);
+    let usual = format!("<PackageReference Include=\"ManagedRSLib\" Version=\"{VERSION}\" />");
     for (references, name) in [(&usual, SIGNED), (&unsigned_references()?, UNSIGNED)] {
         use_with_sdk(sdk, &project(references, feed)?, name, complete, with_windows)?;
     }
+    native::run(Command::new(cached.join(VERSION).join("tools/linux-x64/rsl")).arg("--version"))?;
     if with_windows {
         nuget_samples::check(sdk, feed)?;
     }
-    publish(sdk, &project(&usual, feed)?, &unpacked.join("runtimes").join(LINUX))
+    publish(sdk, &project(&usual, feed)?, &unpacked.join("runtimes/linux-x64/native/librsl.so"))
 }
 
-/// The native libraries: where each goes below `runtimes`, and the file itself.
-fn natives(complete: bool) -> Result<Vec<(&'static str, PathBuf)>> {
-    let mut natives = vec![(LINUX, linux::library(Processor::X86)?.join("librsl.so"))];
-    for (place, built) in [
-        ("linux-arm64/native/librsl.so", linux::directory(Processor::Arm).join("librsl.so")),
-        (WINDOWS, compat_support::windows::directory().join("rsl.dll")),
-        ("win-arm64/native/rsl.dll", windows_arm::directory().join("rsl.dll")),
+/// The files for Linux on x86-64, which it builds, and those that `cargo xtask dist` has built for others.
+fn natives(complete: bool) -> Result<Vec<NativeFile>> {
+    // Each file has the name that cargo would give it, and the one that it has here.
+    let for_linux = [("librsl.so", "librsl.so"), ("rsl", "rsl")];
+    let for_windows = [("rsl.dll", "rsl.dll"), ("rsl.exe", "rsl.exe"), ("rsl.dll.lib", "rsl.lib")];
+    let with_static = [&for_windows[..], &[("rsl.lib", STATIC_MSVC)]].concat();
+    let mut natives = Vec::new();
+    for (runtime, directory, names) in [
+        (THIS_SYSTEM, linux::build(Processor::X86)?, &for_linux[..]),
+        ("linux-arm64", linux::directory(Processor::Arm), &for_linux),
+        (WINDOWS, compat_support::windows::directory(), &with_static),
+        ("win-arm64", windows_arm::directory(), &for_windows),
     ] {
-        if built.is_file() {
-            natives.push((place, built));
+        if directory.join(names[0].1).is_file() {
+            natives.extend(names.iter().map(|(name, here)| NativeFile {
+                runtime,
+                name,
+                built: directory.join(here),
+            }));
         } else {
-            ensure!(!complete, "{} is missing: cargo xtask dist", built.display());
-            println!("without runtimes/{place}, which cargo xtask dist builds");
+            ensure!(!complete, "{} has no library: cargo xtask dist", directory.display());
+            println!("without {runtime}, which cargo xtask dist builds");
         }
     }
     let staged = fresh("native")?;
-    for (place, library) in natives.iter_mut().filter(|(place, _)| place.starts_with("linux-")) {
+    for library in natives.iter_mut().filter(|file| file.name == "librsl.so") {
         // The installed library has its version in its name. Mono asks for the plain one, and takes a library
         // that is loaded only if it is called so.
-        let renamed = staged.join(place.replace('/', "-"));
-        fs::copy(&*library, &renamed)?;
+        let renamed = staged.join(library.runtime);
+        fs::copy(&library.built, &renamed)?;
         native::run(tool("patchelf").args(["--set-soname", "librsl.so"]).arg(&renamed))?;
-        *library = renamed;
+        library.built = renamed;
     }
     Ok(natives)
 }
 
-fn pack(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) -> Result<PathBuf> {
-    let (version, out) = (env!("CARGO_PKG_VERSION"), managed::output());
-    let package = feed.join(format!("ManagedRSLib.{version}.nupkg"));
-    if package.exists() {
-        fs::remove_file(&package)?;
-    }
-    // An older package of this version may lie in the cache.
-    let cached = out.join("obj/packages/managedrslib");
-    if cached.exists() {
-        fs::remove_dir_all(cached)?;
-    }
-    let runtimes = fresh("runtimes")?;
-    let for_linker = fresh("linker")?;
-    let loaded = natives.iter().map(|(place, built)| (runtimes.join(place), built.clone()));
-    for (place, built) in loaded.chain(linker_libraries(natives, &for_linker)) {
-        fs::create_dir_all(place.parent().context("a file in a directory")?)?;
-        fs::copy(&built, place).with_context(|| built.display().to_string())?;
-    }
-    let mut command = sdk.dotnet();
-    command.arg("pack").arg(root().join("csharp-bindings/ManagedRSLib/ManagedRSLib.csproj"));
-    command.args(["-nologo", "-v:q", "-c", "Release", "-p:Offline=true"]);
-    command.arg("-p:FrameworkPathOverride=/usr/lib/mono/4.0-api").arg(format!("-p:Version={version}"));
-    command.arg(format!("-p:RslOutput={}/", out.display()));
-    command.arg(format!("-p:PackageOutputPath={}", feed.display()));
-    command.arg(format!("-p:NativeLibraries={}", runtimes.display()));
-    command.arg(format!("-p:LinkerLibraries={}", for_linker.display()));
-    command.arg(format!("-p:RestoreConfigFile={}", no_registry().display()));
-    native::run(&mut command)?;
-    ensure!(package.is_file(), "{} was not made", package.display());
-    Ok(package)
-}
-
-/// What Microsoft's linker needs: where each file goes below `directory`, and the file itself.
-fn linker_libraries(natives: &[(&str, PathBuf)], directory: &Path) -> Vec<(PathBuf, PathBuf)> {
-    let mut libraries = Vec::new();
-    for (place, built) in natives {
-        let Some(runtime) = place.strip_suffix("/native/rsl.dll") else { continue };
-        let names: &[&str] = if *place == WINDOWS { &["rsl.lib", STATIC_MSVC] } else { &["rsl.lib"] };
-        for name in names {
-            libraries.push((directory.join(runtime).join(name), built.with_file_name(name)));
+/// Where the package must have each native file, and the file itself.
+fn places(natives: &[NativeFile]) -> Vec<(String, &Path)> {
+    let mut places = Vec::new();
+    for file @ NativeFile { runtime, name, built } in natives {
+        let place = match *name {
+            _ if file.is_library() => format!("runtimes/{runtime}/native/{name}"),
+            "rsl.dll.lib" => format!("build/native/lib/{runtime}/rsl.lib"),
+            "rsl.lib" => format!("build/native/lib/{runtime}/{STATIC_MSVC}"),
+            _ => format!("tools/{runtime}/{name}"),
+        };
+        places.push((place, built.as_path()));
+        let has_host = natives.iter().any(|other| other.runtime == *runtime && other.name == "rsl-host.exe");
+        if file.is_library() && has_host {
+            places.push((format!("tools/{runtime}/{name}"), built));
         }
     }
-    libraries
-}
-
-fn no_registry() -> PathBuf {
-    root().join("compat-tests/toolchain/offline/NuGet.Config")
+    places
 }
 
 /// Unpacks the package, and compares what is in it with what has to be, and with what it was made from.
-fn check(package: &Path, natives: &[(&str, PathBuf)]) -> Result<PathBuf> {
+fn check(package: &Path, natives: &[NativeFile]) -> Result<PathBuf> {
     let unpacked = fresh("unpacked")?;
-    native::run(Command::new("python3").args(["-m", "zipfile", "-e"]).arg(package).arg(&unpacked))?;
+    zip::ZipArchive::new(fs::File::open(package)?)?.extract(&unpacked)?;
     for entry in ENTRIES {
         let length = fs::metadata(unpacked.join(entry)).with_context(|| format!("no {entry} in it"))?.len();
         ensure!(length > 0, "{entry} is empty");
@@ -201,15 +219,15 @@ fn check(package: &Path, natives: &[(&str, PathBuf)]) -> Result<PathBuf> {
         ensure!(described.contains(text), "{text} is not in the description");
     }
     ensure!(!described.contains("<dependency "), "it depends on other packages");
-    let runtimes = unpacked.join("runtimes");
-    ensure!(files(&runtimes)?.len() == natives.len(), "more native libraries than were built");
-    for (place, built) in natives {
-        let packed = fs::read(runtimes.join(place)).with_context(|| format!("no runtimes/{place} in it"))?;
-        ensure!(packed == fs::read(built)?, "runtimes/{place} is not {}", built.display());
+    let places = places(natives);
+    for (place, built) in &places {
+        let packed = fs::read(unpacked.join(place)).with_context(|| format!("no {place} in it"))?;
+        ensure!(packed == fs::read(built)?, "{place} is not {}", built.display());
     }
-    for (place, _) in linker_libraries(natives, &unpacked.join("build/native/lib")) {
-        ensure!(place.is_file(), "no {} in it", place.display());
-    }
+    let mut packed = files(&unpacked)?;
+    let directories = ["runtimes", "tools", "build/native/lib"].map(|directory| unpacked.join(directory));
+    packed.retain(|file| directories.iter().any(|directory| file.starts_with(directory)));
+    ensure!(packed.len() == places.len(), "more native files than were built: {packed:?}");
     Ok(unpacked)
 }
 
@@ -249,7 +267,7 @@ fn project(references: &str, feed: &Path) -> Result<PathBuf> {
 fn sdk_command(sdk: &Sdk, verb: &str, project: &Path) -> Command {
     let mut command = sdk.dotnet();
     command.current_dir(project).args([verb, "-nologo", "-v:q", "-c", "Release"]);
-    command.arg(format!("-p:RestoreConfigFile={}", no_registry().display()));
+    command.arg(no_registry());
     command
 }
 

@@ -7,12 +7,13 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use compat_support::managed::{self, Sdk};
+use compat_support::managed::Sdk;
 use compat_support::native;
 
 use crate::base::prerequisites;
 use crate::base::sources::{files, root};
 use crate::base::steps::{self, Outcome, Steps};
+use crate::packages::dotnet_pack::{NativeFile, THIS_SYSTEM, no_registry, pack};
 
 const SOURCES: &str = "csharp-bindings/Replicated";
 const SAMPLE: &str = "Samples/KeyValue";
@@ -27,15 +28,14 @@ const MOST_LINES: usize = 95;
 pub(crate) fn add_steps(steps: &mut Steps) {
     prerequisites::with_dotnet(steps, "Rsl.Replicated for .NET", |sdk| {
         let feed = tempfile::tempdir()?;
-        let natives = [("linux-x64/native/librsl.so", native::library(false)?.join("librsl.so"))];
+        let natives = [NativeFile::new(THIS_SYSTEM, "librsl.so", &native::library(false)?)];
         make_and_use(sdk, &natives, feed.path())
     });
 }
 
-/// Makes the package in the directory `feed`, and tests it. `natives` are the libraries, each after its place
-/// below `runtimes`.
-pub(crate) fn make_and_use(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) -> Result<Outcome> {
-    pack(sdk, natives, feed)?;
+/// Makes the package in the directory `feed`, and tests it.
+pub(super) fn make_and_use(sdk: &Sdk, natives: &[NativeFile], feed: &Path) -> Result<Outcome> {
+    pack(sdk, &format!("{SOURCES}/Library/Rsl.Replicated.csproj"), natives, feed)?;
     let user = User::new(sdk, feed)?;
     user.build()?;
     user.test_sample()?;
@@ -46,34 +46,6 @@ pub(crate) fn make_and_use(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) 
         let tests = steps::test_command(user.program("Tests").env("KEPT_DIRECTORIES", kept));
         published.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(tests)
     })
-}
-
-fn pack(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) -> Result<()> {
-    let (version, runtimes) = (env!("CARGO_PKG_VERSION"), tempfile::tempdir()?);
-    for (place, built) in natives {
-        write(&runtimes.path().join(place), fs::read(built)?)?;
-    }
-    let package = feed.join(format!("Rsl.Replicated.{version}.nupkg"));
-    // The SDK keeps a package that is newer than its inputs, even if there are fewer of them now.
-    if package.exists() {
-        fs::remove_file(&package)?;
-    }
-    let mut pack = sdk.msbuild();
-    pack.arg("pack").arg(root().join(SOURCES).join("Library"));
-    pack.args(["-v:q", "-warnaserror", "-c", "Release"]).arg(format!("-p:Version={version}"));
-    pack.arg(format!("-p:SourceRevisionId={}", managed::commit()));
-    pack.arg(format!("-p:RslOutput={}/", managed::output().display()));
-    pack.arg(format!("-p:PackageOutputPath={}", feed.display()));
-    pack.arg(format!("-p:NativeLibraries={}", runtimes.path().display()));
-    pack.arg(format!("-p:RestoreConfigFile={}", no_registry().display()));
-    native::run(&mut pack)?;
-    ensure!(package.is_file(), "{} was not made", package.display());
-    println!("{}", package.display());
-    Ok(())
-}
-
-fn no_registry() -> PathBuf {
-    root().join("compat-tests/toolchain/offline/NuGet.Config")
 }
 
 fn write(file: &Path, bytes: impl AsRef<[u8]>) -> Result<()> {
@@ -123,7 +95,7 @@ impl<'a> User<'a> {
         command.args([verb, project, "-v:q", "-c", "Release", "-warnaserror"]);
         command.arg("-p:AnalysisLevel=10-recommended");
         command.arg(format!("-p:RestoreSources={}", self.feed.display()));
-        command.arg(format!("-p:RestoreConfigFile={}", no_registry().display()));
+        command.arg(no_registry());
         command
     }
 
@@ -150,7 +122,7 @@ impl<'a> User<'a> {
     }
 
     /// Publishing takes the library of the platform, and fails with the reason where the package has none.
-    fn publish(&self, natives: &[(&str, PathBuf)]) -> Result<()> {
+    fn publish(&self, natives: &[NativeFile]) -> Result<()> {
         let publish = |platform: &str| {
             let mut command = self.msbuild("publish", README);
             // The SDK has the launcher of its own platform only. The build above has run the analyzers.
@@ -164,11 +136,11 @@ impl<'a> User<'a> {
             let expected = format!("The package Rsl.Replicated has no native library for {platform}");
             ensure!(error.as_ref().is_some_and(|text| text.contains(&expected)), "for {platform}: {error:?}");
         }
-        for (place, built) in natives {
-            let (platform, file) = place.split_once("/native/").context("a place below runtimes")?;
-            native::run(&mut publish(platform))?;
-            let published = fs::read(self.path(platform).join(file)).with_context(|| place.to_string())?;
-            ensure!(published == fs::read(built)?, "the library for {platform} is not {}", built.display());
+        for NativeFile { runtime, name, built } in natives.iter().filter(|file| file.is_library()) {
+            native::run(&mut publish(runtime))?;
+            let published =
+                fs::read(self.path(runtime).join(name)).with_context(|| format!("{runtime}/{name}"))?;
+            ensure!(published == fs::read(built)?, "the library for {runtime} is not {}", built.display());
         }
         Ok(())
     }

@@ -86,13 +86,14 @@ pub(crate) fn add_build_step(steps: &mut Steps) {
     steps.run(BUILT_FOR_MONO, || managed::build_framework(false).map(|()| Outcome::check(true)));
 }
 
-/// The tests on mono and on the runtime of the SDK, after [`add_build_step`].
+/// The tests on mono, on the runtime of the SDK and of the package, after [`add_build_step`].
 pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("managed bindings on mono", || tests(&Runtime::mono(), true));
     prerequisites::with_dotnet(steps, "managed bindings on .NET", |sdk| {
         managed::build_standard(sdk, false)?;
         tests(&Runtime::of(Some(sdk)), true)
     });
+    nuget::add_steps(steps);
 }
 
 /// Runs the tests of the bindings on a runtime; says what gets it where it is not.
