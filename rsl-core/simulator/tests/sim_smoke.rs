@@ -72,7 +72,11 @@ fn any_faults_leave_one_history() {
     use RareBranch::{Refuted, SkipAgreed, StateTaken, StoppedForDifference, VersionRaised};
     let mut repairs = vec![Refuted, StoppedForDifference, StateTaken, SkipAgreed, VersionRaised];
     let mut reached = Counts::default();
-    for seed in 0..48 {
+    // Only about one seed in thirty restores a set from logs, and each change of the plans draws them anew.
+    for seed in 0..300 {
+        if seed >= 48 && reached.cuts > 0 && repairs.is_empty() {
+            break;
+        }
         let outcome = simulate(seed, Profile::Swarm, None);
         assert_eq!(outcome.violation, None, "replay: rsl-sim --seed {seed} --profile swarm --log full");
         repairs.retain(|branch| outcome.rare[*branch as usize] == 0);
