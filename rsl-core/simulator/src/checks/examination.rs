@@ -99,7 +99,12 @@ impl World<'_> {
 
     /// Whether `node` has a higher rank than `primary`, and no operator can have chosen that primary.
     fn outranks(&self, node: usize, primary: usize) -> bool {
-        let has_transfers = self.plan.faults.iter().any(|(_, fault)| matches!(fault, Fault::HandOver { .. }));
+        // A member that asks for its own promotion is named too [V7-71].
+        let may_name_primary = |fault: &Fault| {
+            matches!(fault, Fault::HandOver { .. })
+                || matches!(fault, Fault::Promote { node } if *node == primary)
+        };
+        let has_transfers = self.plan.faults.iter().any(|(_, fault)| may_name_primary(fault));
         !has_transfers && self.plan.sites.priority_of(node) > self.plan.sites.priority_of(primary)
     }
 
