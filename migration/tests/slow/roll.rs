@@ -220,7 +220,7 @@ fn the_old_program_may_start_only_on_a_directory_that_is_prepared() {
     let last_page = bytes.len() - 512;
     bytes[last_page + 20] ^= 1;
     fs::write(&log, &bytes).unwrap();
-    refuses(&set, place, &["--offline"], "no way back");
+    refuses(&set, place, &["--offline"], "obstacle");
     assert_eq!(fs::read(&log).unwrap(), bytes, "the damage stays visible");
 
     fs::remove_dir_all(set.dir(place)).unwrap();

@@ -131,32 +131,35 @@ fn find_among(
     errors.into_values().next().map(Err)
 }
 
-/// Queries `given` as a learn port. If it stays silent, it may be a packet port, so the next port is tried
-/// too. An answer from `given` wins.
+/// Queries `given` as a learn port. If it stays silent, it may be a packet port, so the next port is asked
+/// too, and the first answer wins.
 fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answer), String> {
     let (sender, receiver) = mpsc::channel();
-    // Nobody waits for this thread once the next port has answered.
-    let asking = std::thread::Builder::new().spawn(move || drop(sender.send(query_status(given, timeout))));
-    asking.map_err(|error| format!("no thread to ask it: {error}"))?;
+    let at_given = sender.clone();
+    // Nobody waits for one of these threads once the other has an answer.
+    let start = |ask: Box<dyn FnOnce() + Send>| {
+        std::thread::Builder::new().spawn(ask).map_err(|error| format!("no thread to ask it: {error}"))
+    };
+    start(Box::new(move || drop(at_given.send(query_status(given, timeout).map(|answer| (given, answer))))))?;
 
-    let answer = match receiver.recv_timeout(PACKET_PORT_SILENCE) {
-        Ok(answer) => answer,
+    let found = match receiver.recv_timeout(PACKET_PORT_SILENCE) {
+        Ok(found) => found,
         Err(_) => {
             let next = SocketAddrV4::new(*given.ip(), given.port().wrapping_add(1));
-            let at_next = query_as_learn_port_of(given, next);
-            let at_given_meanwhile = receiver.try_recv().ok();
-            match (at_given_meanwhile, at_next) {
-                (Some(Ok(at_given)), _) => Ok(at_given),
-                (_, Some(at_next)) => return Ok((next, at_next)),
-                (Some(Err(error)), None) => Err(error),
-                // Neither port has answered yet. `given` gets the rest of its timeout.
-                (None, None) => receiver.recv().unwrap_or(Err(LearnError::NoAnswer(given))),
-            }
+            let limit = timeout.saturating_sub(PACKET_PORT_SILENCE).max(PACKET_PORT_SILENCE);
+            start(Box::new(move || {
+                if let Some(answer) = query_as_learn_port_of(given, next, limit) {
+                    drop(sender.send(Ok((next, answer))));
+                }
+            }))?;
+            // A failure at `given` counts only if the next port has no answer either.
+            let first = receiver.recv().unwrap_or(Err(LearnError::NoAnswer(given)));
+            first.or_else(|error| receiver.recv().unwrap_or(Err(error)))
         }
     };
 
     // Without an answer, nothing tells which of the replica's two ports the user has given.
-    answer.map(|answer| (given, answer)).map_err(|error| match error {
+    found.map_err(|error| match error {
         LearnError::Io { error, .. } if error.kind() == std::io::ErrorKind::TimedOut => {
             format!("port {}: no answer in time; it hangs, or this is its packet port", real(given))
         }
@@ -166,8 +169,12 @@ fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answ
 }
 
 /// The answer at `learn_port`, unless it comes from a replica that announces another packet port.
-fn query_as_learn_port_of(packet_port: SocketAddrV4, learn_port: SocketAddrV4) -> Option<Answer> {
-    let answer = query_status(learn_port, PACKET_PORT_SILENCE).ok()?;
+fn query_as_learn_port_of(
+    packet_port: SocketAddrV4,
+    learn_port: SocketAddrV4,
+    timeout: Duration,
+) -> Option<Answer> {
+    let answer = query_status(learn_port, timeout).ok()?;
     // A legacy replica does not say which its packet port is.
     let is_same_replica =
         answer.announcement.is_none_or(|announced| announced.rsl_port == packet_port.port());
@@ -319,6 +326,25 @@ pub(crate) fn first_decree(decree: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A busy member answers late, and its packet port never does.
+    #[test]
+    fn a_slow_learn_port_is_found_beside_its_packet_port() {
+        let bind = |port| std::net::TcpListener::bind(("127.0.0.1", port)).ok();
+        let pair = |_| {
+            let packets = bind(0)?;
+            let port = packets.local_addr().ok()?.port();
+            Some((port, packets, bind(port.checked_add(1)?)?))
+        };
+        let (port, _packets, learn) = (0..100).find_map(pair).unwrap();
+        let given = SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, port);
+        std::thread::spawn(move || find_at(given, Duration::from_secs(60)));
+
+        let (mut connection, _) = learn.accept().unwrap();
+        connection.set_read_timeout(Some(4 * PACKET_PORT_SILENCE)).unwrap();
+        let ended = connection.read_to_end(&mut Vec::new());
+        assert!(ended.is_err(), "the tool has given up on the learn port");
+    }
 
     /// [V7-71] [V7-72]
     #[test]

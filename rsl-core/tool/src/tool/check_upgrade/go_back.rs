@@ -61,7 +61,7 @@ impl Args {
             );
         } else {
             changes.iter().for_each(|change| output::print_line(format_args!("done: {change}")));
-            reasons.iter().for_each(|why| output::print_line(format_args!("no way back: {why}")));
+            reasons.iter().for_each(|why| output::print_line(format_args!("obstacle: {why}")));
             output::print_line(match version.filter(|_| may_start) {
                 Some(version) => {
                     format!("the old program may start, if it supports protocol version {version}")

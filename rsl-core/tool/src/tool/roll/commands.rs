@@ -63,7 +63,7 @@ pub(super) struct Commands<'a> {
     pub(super) goal: &'a Goal,
     pub(super) run: &'a str,
     pub(super) timeout: Duration,
-    /// `None` in a dry run, and once it is left to a command that hangs.
+    /// `None` once it is left to a command that hangs.
     pub(super) lock: Option<Lock>,
     pub(super) shows_progress: bool,
 }

@@ -66,8 +66,8 @@ pub struct Roll<'a> {
     watcher: Watcher,
     /// The latest restart, which may be one of an earlier run.
     pub(super) begun: Option<Begun>,
-    /// The operator's last answer for each member, with the program that the member had then.
-    answers: BTreeMap<String, (Option<Program>, bool)>,
+    /// The operator's answers for each member since its last restart, by the program that it had then.
+    answers: BTreeMap<String, BTreeMap<Option<Program>, bool>>,
     pub(super) view: View,
     pub(super) restarted: Vec<String>,
 }
@@ -75,10 +75,13 @@ pub struct Roll<'a> {
 impl<'a> Roll<'a> {
     /// Each address is `[ID@]HOST:PORT`. The roll finds the other members if the set can tell them.
     pub fn new(addresses: &[String], pace: Pace, operator: &'a mut dyn Operator) -> Roll<'a> {
-        let mut history = History::new(addresses.to_vec());
-        for (id, address) in history.ids.iter_mut().zip(addresses) {
-            *id = address.split_once('@').map(|(id, _)| id.trim().to_owned());
-        }
+        let split = |address: &'_ String| match address.split_once('@') {
+            Some((id, address)) => (Some(id.trim().to_owned()), address.to_owned()),
+            None => (None, address.clone()),
+        };
+        let (ids, addresses) = addresses.iter().map(split).unzip();
+        let mut history = History::new(addresses);
+        history.ids = ids;
         Roll {
             operator,
             pace,
@@ -139,6 +142,12 @@ impl<'a> Roll<'a> {
             let reasons = [self.view.faults(), self.view.doubts.clone()].concat();
             return Err(format!("no member answers: {}", reasons.join("; ")));
         }
+        let is_awaited = |begun: &&Begun| self.view.members.iter().any(|member| begun.is_awaited_at(member));
+        if let Some(Begun { id, .. }) = self.begun.as_ref().filter(is_awaited) {
+            self.operator.report(&format!(
+                "an earlier roll has ordered a restart of member {id}, which may still come, so that member is first"
+            ));
+        }
         if self.watcher.history.lock().members.is_none() {
             self.operator
                 .report("no member can tell the list of members, so you must have named all of them");
@@ -151,6 +160,13 @@ impl<'a> Roll<'a> {
         let mut held: Option<(Next, bool, Instant)> = None;
         self.wait(limit, |roll| {
             let view = &roll.view;
+            if view.doubts.is_empty() && view.voters().count() < FEWEST_VOTERS && !roll.pace.allows_pause {
+                return Err(
+                    "with fewer than 3 voting members, the set pauses during each restart: name all \
+                            members, or accept that with --allow-pause"
+                        .to_owned(),
+                );
+            }
             let next = view.next(roll.begun.as_ref().map(|begun| &*begun.id));
             let member = match &next {
                 Next::Finish => return Ok(Ok(None)),
@@ -160,13 +176,6 @@ impl<'a> Roll<'a> {
                 }
                 Next::Restart(id) => view.get(id).ok_or("a member is missing")?,
             };
-            if view.voters().count() < FEWEST_VOTERS && !roll.pace.allows_pause {
-                return Err(
-                    "with fewer than 3 voting members, the set pauses during each restart: name all \
-                            members, or accept that with --allow-pause"
-                        .to_owned(),
-                );
-            }
 
             // One sample proves little. A fault must also last, because a busy member can lag for a moment.
             let is_broken = member.fault.is_some();
@@ -174,7 +183,10 @@ impl<'a> Roll<'a> {
             held = Some((next, is_broken, since.unwrap_or_else(Instant::now)));
             Ok(match since {
                 Some(since) if !is_broken || since.elapsed() >= PROGRESS_WINDOW => Ok(Some(member.clone())),
-                _ => Err(member.fault.clone().unwrap_or_else(|| "the set is examined once more".to_owned())),
+                _ => Err(member
+                    .fault
+                    .clone()
+                    .unwrap_or_else(|| "the set has not worked at two polls in a row".to_owned())),
             })
         })
     }
@@ -183,7 +195,8 @@ impl<'a> Roll<'a> {
         let Member { id, host, .. } = member;
         let count = self.view.members.len();
         let number = count - self.remaining().len() + 1;
-        let fault = member.fault.as_ref().map(|fault| format!(" first, because {fault}")).unwrap_or_default();
+        let fault =
+            member.fault.as_ref().map(|fault| format!(", which is broken: {fault}")).unwrap_or_default();
         self.operator.report(&format!("[{number}/{count}] restarting member {id} at {host}{fault}"));
         if member.is_voter && self.view.voters().count() < FEWEST_VOTERS {
             self.operator.report("the set will pause until that member is back");
@@ -194,6 +207,8 @@ impl<'a> Roll<'a> {
         self.operator.restart(member)?;
         // Progress before the restart says nothing about the time after it.
         self.watcher.history.lock().samples.clear();
+        self.answers.remove(id);
+        self.survey();
         self.await_return(id)?;
         self.operator.report(&format!("[{number}/{count}] member {id} is done, and has caught up"));
         Ok(())
@@ -212,13 +227,21 @@ impl<'a> Roll<'a> {
             if roll.begun.as_ref().is_some_and(|begun| begun.is_awaited_at(member)) {
                 return Ok(Err(format!("{id} has not restarted")));
             }
-            if member.is_done != Some(true) {
+            if member.is_done == Some(false) {
                 roll.answers.remove(id);
-                return Ok(Err(format!("{id} works, but is not done")));
+                return Ok(Err(format!("{id} works, but has not reached the goal")));
+            }
+            if member.is_done.is_none() {
+                return Ok(Err(format!("{id} is back, and has yet to be compared with the goal")));
             }
             let (_, since) = returned.get_or_insert_with(|| (member.program.clone(), Instant::now()));
             let has_settled = since.elapsed() >= settle;
-            Ok(if has_settled { Ok(()) } else { Err(format!("{id} is back, and has to stay up")) })
+            let settle = humantime::format_duration(settle);
+            Ok(if has_settled {
+                Ok(())
+            } else {
+                Err(format!("{id} is back, and has to stay up for {settle}"))
+            })
         })
     }
 
@@ -278,9 +301,11 @@ impl<'a> Roll<'a> {
     /// Renews the view. The operator may be slow, so it is asked first, and a restart rests on a fresh poll.
     fn look(&mut self) -> Result<(), String> {
         for member in &self.view.members {
-            if self.answer_for(member).is_none() {
-                let answer = (member.program.clone(), self.operator.is_done(member)?);
-                self.answers.insert(member.id.clone(), answer);
+            // The operator's check may fail while the machine of a restarted member is down.
+            let is_returning = member.fault.is_some() && self.restarted.contains(&member.id);
+            if !is_returning && self.answer_for(member).is_none() {
+                let is_done = self.operator.is_done(member)?;
+                self.answers.entry(member.id.clone()).or_default().insert(member.program.clone(), is_done);
             }
         }
         self.survey();
@@ -305,7 +330,7 @@ impl<'a> Roll<'a> {
     }
 
     fn answer_for(&self, member: &Member) -> Option<bool> {
-        self.answers.get(&member.id).filter(|(program, _)| *program == member.program).map(|(_, it)| *it)
+        self.answers.get(&member.id)?.get(&member.program).copied()
     }
 }
 

@@ -25,7 +25,8 @@ impl Lock {
         let file = open_alone(path).map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => format!(
                 "another `rsl roll`, or a command that it has started, still holds {shown}: wait until it \
-                 ends, or give the roll of another set its own --lock"
+                 ends, or give the roll of another set its own --lock. If both have ended, a service has \
+                 inherited the lock, so delete the file"
             ),
             _ => format!("the lock {shown} cannot be taken: {error}; name another file with --lock"),
         })?;

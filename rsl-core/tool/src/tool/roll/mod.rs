@@ -23,6 +23,7 @@ use crate::common::text_input::values::{address, duration};
 use crate::common::tls::TlsArgs;
 use crate::tool::admin::MAX_TIMEOUT;
 use crate::tool::ask::marked_role;
+use crate::tool::service_version;
 
 /// Restart the members of a running set one at a time, to swap the library or to upgrade your service.
 ///
@@ -34,8 +35,9 @@ use crate::tool::ask::marked_role;
 /// A broken member that is not done comes first, so that you can take a bad rollout back. That needs a
 /// majority of the other members.
 ///
-/// At the first doubt, the roll stops and shows the state of the set. Run it again to continue, because it
-/// skips the members that are done. Exit code 0: all members are done, and work; 1: the roll has stopped.
+/// In doubt, the roll restarts nothing and says what it waits for. It ends after --timeout, or when your
+/// command fails, and shows the state of the set. Run it again to continue, because it skips the members that
+/// are done. Exit code 0: all members are done, and work; 1: the roll has stopped.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The members, each as [ID@]HOST:PORT. Name all of them if they run the legacy library. Otherwise the
@@ -100,7 +102,8 @@ impl Args {
         let addresses = list_items(&self.members.join(" "), &['@', ':', '/'])?;
         addresses.iter().try_for_each(|item| address(item).map(drop))?;
         let path = self.lock.clone().unwrap_or_else(|| std::env::temp_dir().join("rsl-roll.lock"));
-        let (lock, begun) = (!self.dry_run).then(|| Lock::take(&path)).transpose()?.unzip();
+        let (lock, begun) = Lock::take(&path)?;
+        let lock = Some(lock);
         let Args { goal, run, timeout, interval, settle, .. } = self;
         let mut commands = Commands { goal, run, timeout: *timeout, lock, shows_progress: !self.json };
         commands.report(&format!("the goal is {}", goal.text()));
@@ -108,7 +111,7 @@ impl Args {
         let pace =
             Pace { interval: *interval, settle: *settle, timeout: *timeout, allows_pause: self.allow_pause };
         let mut roll = Roll::new(&addresses, pace, &mut commands);
-        roll.begun = begun.flatten();
+        roll.begun = begun;
         let result = if self.dry_run { roll.rehearse() } else { roll.run() };
         if result.is_err() && !roll.restarted.is_empty() {
             // The last view may be older than the command that has failed.
@@ -118,7 +121,7 @@ impl Args {
         *outcome = Outcome { members: roll.view.members, restarted: roll.restarted, remaining };
 
         let Some(lock) = commands.lock else { return result };
-        let result = result.and_then(|()| lock.record(None));
+        let result = result.and_then(|()| if self.dry_run { Ok(()) } else { lock.record(None) });
         lock.release();
         result
     }
@@ -149,13 +152,15 @@ impl Outcome {
     fn table(&self) -> Table {
         let mut table = Table::new();
         table.load_style(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
-        table.set_header(["id", "host", "release", "done", "state"]);
+        table.set_header(["id", "host", "release", service_version::HEADING, "done", "state"]);
         for member in &self.members {
             let release = member.program.as_ref().map_or("", |program| &program.release);
             let done = member.is_done.map_or("unknown", |is_done| if is_done { "yes" } else { "no" });
             let role = marked_role(if member.leads { "primary" } else { "secondary" }, member.is_witness);
             let state = member.fault.as_ref().unwrap_or(&role);
-            table.add_row([&*member.id, &member.host, release, done, state].map(Escaped));
+            let version = member.program.as_ref().and_then(|program| program.service_version);
+            let version = version.map(|version| version.to_string()).unwrap_or_default();
+            table.add_row([&*member.id, &member.host, release, &version, done, state].map(Escaped));
         }
         table
     }

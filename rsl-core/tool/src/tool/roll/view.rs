@@ -28,7 +28,7 @@ pub struct Member {
 }
 
 /// What a member runs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Program {
     /// The random number of the process. A legacy member has none.
     pub(super) process: Option<u64>,
@@ -54,7 +54,7 @@ pub(super) struct View {
     pub(super) members: Vec<Member>,
     /// The reasons to restart no member at all.
     pub(super) doubts: Vec<String>,
-    /// The reasons to restart no member that works.
+    /// The reasons to restart no member that works, and to report no success.
     pub(super) transitions: Vec<String>,
 }
 
@@ -143,9 +143,12 @@ impl View {
             return Next::Wait([self.faults(), self.doubts.clone()].concat().join("; "));
         }
         if let Some(member) = self.members.iter().find(|member| member.is_done.is_none()) {
-            return Next::Wait(format!("it is not known whether {} is done", member.id));
+            let unknown = format!("{} has yet to be compared with the goal", member.id);
+            return Next::Wait([self.faults(), vec![unknown]].concat().join("; "));
         }
-        let Some(&member) = self.order(begun).first() else { return unless(self.faults(), Next::Finish) };
+        let Some(&member) = self.order(begun).first() else {
+            return unless([self.faults(), self.transitions.clone()].concat(), Next::Finish);
+        };
 
         let restart = Next::Restart(member.id.clone());
         if member.fault.is_none() {
@@ -236,6 +239,7 @@ mod tests {
             assert_eq!(next(words, None), "wait", "{words}");
         }
         assert_eq!(next("ld d sd", None), "wait", "a broken member is no success");
+        assert_eq!(next("d d d", None), "wait", "the leader is a member that nobody has named");
     }
 
     #[test]
