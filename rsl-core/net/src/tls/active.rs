@@ -252,7 +252,7 @@ impl Active {
     /// Logs every problem of the certificates.
     fn report(&self) {
         for reason in &self.latest.certificates.ignored {
-            tracing::warn!(reason, "a certificate file is ignored, or a part of it");
+            tracing::warn!(reason, "a part of the certificate source is ignored");
         }
         if self.rules().validate_chain && self.rules().check_revocation {
             for reason in &self.revocation_lists().unusable {

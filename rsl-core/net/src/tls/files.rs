@@ -274,7 +274,7 @@ pub(super) struct Certificates {
     /// The certificates that are not self-signed. They may be the issuers of peers' certificates.
     pub(super) intermediates: Vec<CertificateDer<'static>>,
     pub(super) lists: Lists,
-    /// The files with keys or certificates that cannot be used, and why.
+    /// The files, or the entries of a Windows store, with keys or certificates that cannot be used, and why.
     pub(super) ignored: Vec<String>,
     /// The files that hold no usable certificate, key or revocation list. A reload keeps the revocation lists
     /// that such a file had before.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rsl_windows_chain::{Chain, Engine, Purpose, Revocation};
+use rsl_windows_chain::{Chain, Engine, KeyError, Purpose, Revocation, private_key};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls_cng::cert::CertContext;
@@ -46,21 +46,27 @@ impl Store {
     }
 
     /// Splits the store into certificates with a usable private key, and all others. The others are kept as
-    /// possible issuers, because the Windows chain engine does not search every store.
+    /// possible issuers, because the Windows chain engine does not search every store. A key that cannot be
+    /// used is reported with its certificate [TLS-7].
     pub(super) fn decode(&self) -> Certificates {
-        let own = |context: &CertContext| {
-            // Acquire the key without a prompt, because a service has no interactive user.
-            let key = context.acquire_key(true).and_then(CngSigningKey::new).ok()?;
-            let issuers = context.as_chain_der().unwrap_or_default().into_iter().skip(1);
-            let chain = std::iter::once(context.as_der().to_vec()).chain(issuers).map(CertificateDer::from);
-            Some(Arc::new(CertifiedKey::new(chain.collect(), Arc::new(key))))
-        };
         let mut found = Certificates { engine: Some(Engine::default()), ..Certificates::default() };
         for context in &self.0 {
-            match own(context) {
-                Some(own) => found.own.push(own),
-                None => found.intermediates.push(CertificateDer::from(context.as_der().to_vec())),
+            let der = CertificateDer::from(context.as_der().to_vec());
+            let reason = match private_key(context).map(CngSigningKey::new) {
+                Ok(Ok(key)) => {
+                    let issuers = context.as_chain_der().unwrap_or_default().into_iter().skip(1);
+                    let chain = std::iter::once(der).chain(issuers.map(CertificateDer::from));
+                    found.own.push(Arc::new(CertifiedKey::new(chain.collect(), Arc::new(key))));
+                    continue;
+                }
+                Ok(Err(error)) => Some(format!("its private key cannot sign handshakes: {error}")),
+                Err(KeyError::Absent) => None,
+                Err(error) => Some(error.to_string()),
+            };
+            if let Some(reason) = reason {
+                found.ignored.push(format!("certificate {}: {reason}", Thumbprint::sha1(&der)));
             }
+            found.intermediates.push(der);
         }
         found
     }
