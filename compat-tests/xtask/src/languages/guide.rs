@@ -26,9 +26,12 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("guide: Rust", || follow("RUST", "rust", build_rust));
     steps.run("guide: C++", || follow("CPP", "cpp", build_cpp));
-    with_dotnet(steps, "guide: C#", |sdk| {
-        follow("CSHARP", "csharp", |name, sources| build_csharp(sdk, name, sources))
-    });
+    with_dotnet(steps, "guide: C#", |sdk| follow_csharp(sdk, Ok));
+}
+
+/// Follows the C# guide with the programs that `convert` makes of those for this system.
+pub(crate) fn follow_csharp(sdk: &Sdk, convert: impl Fn(Program) -> Result<Program>) -> Result<Outcome> {
+    follow("CSHARP", "csharp", |name, sources| convert(build_csharp(sdk, name, sources)?))
 }
 
 /// The blocks of a text that have this language.
