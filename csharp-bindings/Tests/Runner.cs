@@ -5,6 +5,7 @@ using System.Diagnostics;
 using System.IO;
 using System.Linq;
 using System.Reflection;
+using System.Runtime.InteropServices;
 using System.Threading;
 
 namespace ManagedRSLib.Tests
@@ -38,6 +39,12 @@ namespace ManagedRSLib.Tests
 
         private static int Main(string[] words)
         {
+            // See compat-tests/toolchain/stale_frames.c.
+            var workaround = Environment.GetEnvironmentVariable("WINE_WORKAROUND");
+            if (workaround != null && LoadLibraryW(workaround) == IntPtr.Zero)
+            {
+                throw new DllNotFoundException(workaround);
+            }
             if (words.Length > 0 && words[0] == "child")
             {
                 return Children.Run(words.Skip(1).ToArray());
@@ -100,6 +107,9 @@ namespace ManagedRSLib.Tests
             threads.ForEach(thread => thread.Start());
             threads.ForEach(thread => thread.Join());
         }
+
+        [DllImport("kernel32", CharSet = CharSet.Unicode, ExactSpelling = true)]
+        private static extern IntPtr LoadLibraryW(string file);
 
         private static string Name(MethodInfo test)
         {
@@ -165,6 +175,16 @@ namespace ManagedRSLib.Tests
                 throw new AssertionException(what + " threw " + error);
             }
             throw new AssertionException(what + " threw nothing");
+        }
+
+        /// <summary>
+        /// .NET Framework 4.0 hides this property. Marshal.GetHRForException would also leave a COM object with the thread, and .NET 10
+        /// ends the process when Wine releases that after the thread's end.
+        /// </summary>
+        public static int HResultOf(Exception error)
+        {
+            var property = typeof(Exception).GetProperty("HResult", BindingFlags.Instance | BindingFlags.Public | BindingFlags.NonPublic);
+            return (int)property.GetValue(error, null);
         }
 
         /// <summary>Waits until the log stops growing. Without fast fail-over, an idle primary logs a heartbeat at least every 2 s.</summary>

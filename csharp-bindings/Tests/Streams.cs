@@ -101,7 +101,7 @@ namespace ManagedRSLib.Tests
                 Expect.Throws<ArgumentException>(() => new ManagedRSLCheckpointStream(null, true), "no name");
                 var error = Expect.Throws<ArgumentException>(() => new ManagedRSLCheckpointStream(file + "x", true), "no such file");
                 Expect.True(error.Message == "Can not open given file", error.Message);
-                Expect.Same(unchecked((int)0x80070017), System.Runtime.InteropServices.Marshal.GetHRForException(error.InnerException), "HResult");
+                Expect.Same(unchecked((int)0x80070017), Expect.HResultOf(error.InnerException), "HResult");
 
                 var copy = file + ".damaged";
                 var bytes = File.ReadAllBytes(file);
@@ -110,7 +110,7 @@ namespace ManagedRSLib.Tests
                 using (var damaged = new ManagedRSLCheckpointStream(copy, true))
                 {
                     var read = Expect.Throws<IOException>(() => damaged.Read(new byte[10], 0, 10), "a damaged block");
-                    Expect.Same(unchecked((int)0x80070017), System.Runtime.InteropServices.Marshal.GetHRForException(read), "HResult");
+                    Expect.Same(unchecked((int)0x80070017), Expect.HResultOf(read), "HResult");
                     Expect.Throws<IOException>(() => damaged.Seek(5, SeekOrigin.Begin), "a seek into it");
                     Expect.Same(0L, damaged.Position, "Position after failures");
                 }

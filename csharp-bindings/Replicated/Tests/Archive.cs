@@ -29,7 +29,9 @@ sealed class Archive : JsonState<Archive.Shelves>, IReplicatedState<Archive.Orde
     public override string ToString() => string.Join(
         " ",
         Data.ByName["A"].Title, Data.ByName["B"].Room, Data.ByName["a"].Tags.Count, Data.ByName["a"].Note ?? "null", Data.ByName["a"].Code,
-        JsonSerializer.Serialize(Data.Loans[0]), Data.ById.Count, Data.ById.Values.First(), Data.ByStatus[Status.Open]);
+        JsonSerializer.Serialize(Data.Loans[0]), Data.ById.Count, InAnyCulture(Data.ById.Values.First()), Data.ByStatus[Status.Open]);
+
+    static string InAnyCulture((double Limit, decimal Price) pair) => FormattableString.Invariant($"({pair.Limit}, {pair.Price})");
 
     public sealed record Order(string Name, HashSet<string> Tags);
 

@@ -2,7 +2,9 @@
 
 using System.Collections.Concurrent;
 using System.Diagnostics;
+using System.Globalization;
 using System.Reflection;
+using System.Runtime.InteropServices;
 
 namespace Tests;
 
@@ -20,6 +22,11 @@ static class Runner
 {
     static async Task<int> Main(string[] arguments)
     {
+        if (Environment.GetEnvironmentVariable("WINE_WORKAROUND") is string library)
+        {
+            // See compat-tests/toolchain/stale_frames.c.
+            NativeLibrary.Load(library);
+        }
         if (arguments is [LifeTests.ExitArgument, string directory])
         {
             return await LifeTests.ExitWithWritesInFlight(directory);
@@ -28,6 +35,15 @@ static class Runner
         {
             await WebTests.FailUnderAHost("--Rsl:StopHost=false").WaitAsync(TimeSpan.FromSeconds(60));
             return 42;
+        }
+        if (arguments is [Shutdown.CtrlCArgument, string process])
+        {
+            return Shutdown.SendCtrlC(uint.Parse(process, CultureInfo.InvariantCulture));
+        }
+        if (OperatingSystem.IsWindows())
+        {
+            // Windows does not tell which user calls. There, the native library sees this variable, and so do the child processes.
+            Environment.SetEnvironmentVariable("RSL_TRUST_NETWORK", "on");
         }
         // Some tests block threads of the pool on purpose.
         ThreadPool.SetMinThreads(16, 16);

@@ -24,7 +24,7 @@ static class SampleTests
                 "--Rsl:Directory=data", "--Rsl:ElectionDelay=3 s", "--Logging:LogLevel:Microsoft.AspNetCore=Warning",
                 "--Logging:LogLevel:Microsoft.Extensions=Error",
             ])
-        { WorkingDirectory = place.Path, RedirectStandardOutput = true })!;
+        { WorkingDirectory = place.Path, RedirectStandardOutput = true, CreateNoWindow = true })!;
         Process[] processes = [.. ports.Select(Start)];
         Task<string>[] logs = [.. processes.Select(process => process.StandardOutput.ReadToEndAsync())];
         // By default the client sends its body after a second, and then misses the refusal of a slow server.
@@ -79,7 +79,7 @@ static class SampleTests
             {
                 Check(turn < 6, "a leader hands over");
                 int id = turn % 3;
-                using Process kill = Process.Start("sh", ["-c", $"kill -TERM {processes[id].Id}"]);
+                await Shutdown.Request(processes[id]);
                 await processes[id].WaitForExitAsync();
                 Equal(0, processes[id].ExitCode);
                 hasHandedOver = (await logs[id]).Split("Application is shutting down")[1].Contains("from=\"Primary\" to=\"Secondary\"");

@@ -62,17 +62,20 @@ static class StateTests
     {
         using Place place = new();
         Stored? store = null;
-        await using (var first = await Replicated.StartOnDiskAsync(place.Alone(), directory => store = new Stored(directory)))
+        ReplicatedSettings settings = place.Alone();
+        if (!OperatingSystem.IsLinux())
+        {
+            // Only Linux also locks a store that the settings do not name.
+            settings["Store"] = Path.Join(place.Path, "1.store");
+        }
+        await using (var first = await Replicated.StartOnDiskAsync(settings, directory => store = new Stored(directory)))
         {
             await first.WriteOnceAsync(new(1, 1), 5);
             using Place other = new();
             ReplicatedSettings sharing = other.Alone();
             sharing["Store"] = store!.Directory;
-            if (!OperatingSystem.IsWindows())
-            {
-                var second = () => Replicated.StartOnDiskAsync(sharing, directory => new Stored(directory));
-                Contains("the store is in use", (await Fails(Failure.Failed, second)).Message);
-            }
+            var second = () => Replicated.StartOnDiskAsync(sharing, directory => new Stored(directory));
+            Contains("the store is in use", (await Fails(Failure.Failed, second)).Message);
             // A store is synced after a batch, about once a second.
             while (new Stored(store!.Directory).Value != 5)
             {
