@@ -11,7 +11,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-pub use self::sdk::Sdk;
+pub use self::sdk::{Sdk, get_windows_runtime};
 use crate::native::{self, Language, root, target};
 
 mod sdk;
@@ -209,6 +209,34 @@ pub fn build_standard(sdk: &Sdk, release: bool) -> Result<()> {
         std::fs::write(out.join(format!("{}.runtimeconfig.json", program.name)), RUNTIME_CONFIG)?;
     }
     Ok(())
+}
+
+/// Builds everything for .NET Standard 2.0, and copies it into a new directory with the DLLs for Windows.
+///
+/// # Errors
+/// With what a compiler says, or when the library for Windows has not been built.
+pub fn build_for_windows(sdk: &Sdk) -> Result<tempfile::TempDir> {
+    build_standard(sdk, false)?;
+    let (from, to) = (standard_output(), tempfile::tempdir()?);
+    for entry in std::fs::read_dir(&from)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() && entry.file_name() != library_name() {
+            std::fs::copy(entry.path(), to.path().join(entry.file_name()))?;
+        }
+    }
+    for name in ["spec", "unsigned", "other", "foreign"] {
+        std::fs::create_dir(to.path().join(name))?;
+    }
+    for name in ["spec/ManagedRSLib.dll", "spec/managed.md", "unsigned/ManagedRSLib.dll"] {
+        std::fs::copy(from.join(name), to.path().join(name))?;
+    }
+    std::fs::copy(crate::windows::built("rsl.dll")?, to.path().join("rsl.dll"))?;
+    for stand_in in ["other", "foreign"] {
+        let mut gcc = Command::new("x86_64-w64-mingw32-gcc-posix");
+        gcc.arg("-shared").arg(from.join(stand_in).join("library.c"));
+        native::run(gcc.arg("-o").arg(to.path().join(stand_in).join("rsl.dll")))?;
+    }
+    Ok(to)
 }
 
 /// Compiles all assemblies and puts the native library beside them.

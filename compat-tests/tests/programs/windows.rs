@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use compat_tests::managed::{GET_CORE, Runtime, Sdk, build_standard, standard_output, windows_dotnet};
+use compat_tests::managed::{GET_CORE, Runtime, Sdk, build_for_windows, windows_dotnet};
 use compat_tests::native::{self, Language, debug_library, root, run};
 use compat_tests::windows::{
     built, compiler, exports_and_imports, host_template, program, static_program, wine,
@@ -276,6 +276,18 @@ fn windows_paths_are_in_the_code_page() {
     assert!(done.status.success() && text.trim_end() == "done", "{done:?}");
 }
 
+/// [TLS-7] A key of the store that was imported with CryptoAPI is used, or refused with the names of its
+/// certificate and its provider. So is a key that is gone.
+#[test]
+#[ignore = "needs the Windows build"]
+fn windows_keys_of_cryptoapi_are_used_or_refused_by_name() {
+    let exe = bin().join("store_keys.exe");
+    let mut gcc = compiler(Language::C);
+    gcc.arg(c("store_keys.c")).arg("-o").arg(&exe).arg(built("librsl.dll.a").unwrap());
+    run(gcc.arg("-lcrypt32")).unwrap();
+    succeeds(&exe, &[]);
+}
+
 fn cpp_host() -> String {
     host_template(&built("rsl-host.exe").unwrap(), "")
 }
@@ -398,27 +410,7 @@ fn windows_hosts_conform() {
 fn windows_managed_bindings() {
     let dotnet = windows_dotnet();
     assert!(dotnet.is_file(), "{} is missing: {GET_CORE}", dotnet.display());
-    build_standard(&Sdk::get().unwrap(), false).unwrap();
-    let dir = tempfile::tempdir().unwrap();
-    for entry in std::fs::read_dir(standard_output()).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_file() && path.extension().is_none_or(|extension| extension != "so") {
-            std::fs::copy(&path, dir.path().join(path.file_name().unwrap())).unwrap();
-        }
-    }
-    for name in ["spec", "unsigned"] {
-        std::fs::create_dir(dir.path().join(name)).unwrap();
-    }
-    for name in ["spec/ManagedRSLib.dll", "spec/managed.md", "unsigned/ManagedRSLib.dll"] {
-        std::fs::copy(standard_output().join(name), dir.path().join(name)).unwrap();
-    }
-    std::fs::copy(built("rsl.dll").unwrap(), dir.path().join("rsl.dll")).unwrap();
-    for stand_in in ["other", "foreign"] {
-        std::fs::create_dir(dir.path().join(stand_in)).unwrap();
-        let mut gcc = Command::new("x86_64-w64-mingw32-gcc-posix");
-        gcc.arg("-shared").arg(standard_output().join(stand_in).join("library.c"));
-        run(gcc.arg("-o").arg(dir.path().join(stand_in).join("rsl.dll"))).unwrap();
-    }
+    let dir = build_for_windows(&Sdk::get().unwrap()).unwrap();
     let assembly = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (code, text) = output(&dotnet, &[&assembly("ManagedRSLib.Tests.dll")]);
     assert!(code == Some(0) && text.contains(" passed, 0 failed"), "{code:?} {text}");

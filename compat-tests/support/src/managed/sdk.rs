@@ -13,6 +13,8 @@ use super::{GET_DOTNET, cache, option, output};
 const VERSION: u32 = 10;
 /// The directory of the cache that holds the packages from conda-forge.
 const INSTALLED: &str = "sdk10";
+/// The same for the runtime for Windows.
+const INSTALLED_FOR_WINDOWS: &str = "runtime10win";
 /// How the names of the directories begin in which an installation is prepared.
 const UNFINISHED: &str = "unfinished-";
 
@@ -54,12 +56,9 @@ impl Sdk {
         let micromamba = program("micromamba", path).context("micromamba is not on the path")?;
         let what = format!(".NET {VERSION} from conda-forge (700 MB) into {}", cache.display());
         ensure!(is_allowed(&what), "its installation was declined");
-        fs::create_dir_all(cache).with_context(|| cache.display().to_string())?;
-        // Checkouts share the cache. Whoever waits here finds what the other has installed.
-        let lock = File::create(cache.join("sdk.lock")).with_context(|| cache.display().to_string())?;
-        lock.lock()?;
+        let _lock = lock(cache)?;
         if Sdk::find_in(path, cache).is_none() {
-            install(&micromamba, cache)?;
+            install(&micromamba, cache, INSTALLED, &[], "dotnet-sdk")?;
         }
         Sdk::find_in(path, cache).context("what micromamba has installed does not run here")
     }
@@ -138,6 +137,37 @@ impl Sdk {
     }
 }
 
+/// The `dotnet.exe` of .NET 10 for Windows x86_64, with ASP.NET Core and without an SDK. If it is missing,
+/// the `micromamba` on the path installs it from conda-forge.
+///
+/// # Errors
+/// If there is no `micromamba`, the user declines, or the installation fails.
+pub fn get_windows_runtime() -> Result<PathBuf> {
+    let cache = cache();
+    let dotnet = cache.join(INSTALLED_FOR_WINDOWS).join("dotnet/dotnet.exe");
+    if dotnet.is_file() {
+        return Ok(dotnet);
+    }
+    let what = format!(".NET {VERSION} for Windows from conda-forge (110 MB) into {}", cache.display());
+    let micromamba =
+        program("micromamba", &path()).with_context(|| format!("micromamba is needed to install {what}"))?;
+    ensure!(crate::consent::to_install(&what), "the installation of {what} was declined");
+    let _lock = lock(&cache)?;
+    if !dotnet.is_file() {
+        install(&micromamba, &cache, INSTALLED_FOR_WINDOWS, &["--platform", "win-64"], "dotnet-runtime")?;
+    }
+    ensure!(dotnet.is_file(), "micromamba has not installed {}", dotnet.display());
+    Ok(dotnet)
+}
+
+/// Checkouts share the cache. Whoever waits here finds what the other has installed.
+fn lock(cache: &Path) -> Result<File> {
+    fs::create_dir_all(cache).with_context(|| cache.display().to_string())?;
+    let lock = File::create(cache.join("sdk.lock")).with_context(|| cache.display().to_string())?;
+    lock.lock()?;
+    Ok(lock)
+}
+
 fn path() -> OsString {
     std::env::var_os("PATH").unwrap_or_default()
 }
@@ -146,23 +176,24 @@ fn program(name: &str, path: &OsStr) -> Option<PathBuf> {
     std::env::split_paths(path).map(|directory| directory.join(name)).find(|file| file.is_file())
 }
 
-/// Installs into a directory of its own and renames that, so an interrupted installation is never taken for
-/// an SDK. The packages find their files by relative paths, and do not mind.
-fn install(micromamba: &Path, cache: &Path) -> Result<()> {
+/// Installs `package` and ASP.NET Core as the directory `name` of the cache. It installs into a directory of
+/// its own and renames that, so an interrupted installation is never taken for a complete one. The packages
+/// find their files by relative paths, and do not mind.
+fn install(micromamba: &Path, cache: &Path, name: &str, options: &[&str], package: &str) -> Result<()> {
     for entry in fs::read_dir(cache)?.flatten() {
         if entry.file_name().to_string_lossy().starts_with(UNFINISHED) {
             // The micromamba of an interrupted run may still write there. What stays only takes room.
             _ = fs::remove_dir_all(entry.path());
         }
     }
-    let installed = cache.join(INSTALLED);
+    let installed = cache.join(name);
     println!("installing .NET {VERSION} from conda-forge into {}", installed.display());
     let stage = tempfile::Builder::new().prefix(UNFINISHED).tempdir_in(cache)?;
     let prefix = stage.path().join("prefix");
     let mut create = Command::new(micromamba);
-    create.args(["create", "--prefix"]).arg(&prefix).args(["--yes", "--quiet"]);
+    create.args(["create", "--prefix"]).arg(&prefix).args(["--yes", "--quiet"]).args(options);
     create.args(["--override-channels", "--channel", "conda-forge"]);
-    create.args(["dotnet-sdk", "dotnet-aspnetcore"].map(|package| format!("{package}={VERSION}")));
+    create.args([package, "dotnet-aspnetcore"].map(|package| format!("{package}={VERSION}")));
     // The downloads go away with the stage, so an interruption cannot damage the user's own cache of
     // packages.
     create.env("CONDA_PKGS_DIRS", stage.path().join("downloads"));

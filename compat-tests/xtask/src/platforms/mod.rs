@@ -4,4 +4,5 @@ pub(crate) mod arm;
 pub(crate) mod guest;
 pub(crate) mod macos;
 pub(crate) mod windows;
+pub(crate) mod windows_dotnet;
 pub(crate) mod windows_headers;

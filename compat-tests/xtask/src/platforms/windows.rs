@@ -8,7 +8,7 @@ use crate::base::cargo::{SIMULATOR, SIMULATOR_UNIT_TESTS, UNIT_TESTED, own_tests
 use crate::base::steps::{self, Outcome, Steps};
 use crate::packages::windows_build::{build, cross_cargo};
 use crate::packages::{windows_arm, windows_package};
-use crate::platforms::windows_headers;
+use crate::platforms::{windows_dotnet, windows_headers};
 
 /// Builds everything, and with `test` tests it; only the steps with one of `only` in their name. True when
 /// all went well.
@@ -32,6 +32,7 @@ pub(crate) fn add_steps(steps: &mut Steps, test: bool) {
         }
         steps.run("Windows: library for ARM64", || windows_arm::build().map(|()| Outcome::check(true)));
         steps.run("Windows: programs and sets under Wine", program_tests);
+        windows_dotnet::add_steps(steps);
         steps.run("Windows: archive, used with CMake", windows_package::check);
     }
 }
