@@ -420,7 +420,9 @@ namespace ManagedRSLib.Tests
                 set[1].AwaitLead();
                 seen.Is("0");
                 Expect.Same("Secondary", set[0].Trace(), "the old primary");
-                Expect.Same("Candidate Primary Recovered", set[1].Trace(), "the new primary");
+                // A promotion that loses its first election asks the application again [HARD-332].
+                var trace = System.Text.RegularExpressions.Regex.Replace(set[1].Trace(), "^(Candidate )+", "Candidate ");
+                Expect.Same("Candidate Primary Recovered", trace, "the new primary");
             }
         }
 
