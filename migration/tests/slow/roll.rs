@@ -89,6 +89,7 @@ fn a_legacy_set_is_swapped_and_taken_back() {
 
     assert_eq!(roll(&mut set, &["--run", ORDER, "--dry-run", "--json"], |_, _| ()), (true, vec![]));
     let plan: Value = serde_json::from_str(&said(&set)).unwrap();
+    assert_eq!(plan["membersConfirmed"], false, "no member has a checkpoint");
     assert_eq!(plan["remaining"], json!(Vec::from_iter(order.iter().map(|place| id(&set, *place)))));
 
     let swapped = roll(&mut set, &["--run", ORDER], |set, place| replace(set, place, &ours(), |_| ()));

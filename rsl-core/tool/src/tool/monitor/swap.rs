@@ -57,7 +57,9 @@ pub(in crate::tool) fn unreadiness(status: &ReplicaStatus) -> Option<String> {
 pub(in crate::tool) fn transitions(sample: &Sample) -> Vec<String> {
     let mut reasons = Vec::new();
     let primaries = sample.answered().filter(|status| status.role == PRIMARY).count();
-    if primaries != 1 {
+    if primaries == 0 {
+        reasons.push("there is no primary, or you have not named it".to_owned());
+    } else if primaries > 1 {
         reasons.push(format!("there are {primaries} primaries"));
     }
     let configurations: BTreeSet<u32> = sample.answered().map(|status| status.configuration).collect();

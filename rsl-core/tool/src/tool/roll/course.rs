@@ -139,7 +139,9 @@ impl<'a> Roll<'a> {
     fn begin(&mut self) -> Result<(), String> {
         self.look()?;
         if self.view.members.iter().all(|member| member.program.is_none()) {
-            let reasons = [self.view.faults(), self.view.doubts.clone()].concat();
+            let reasons = self.view.faults();
+            // An address without an id is no member of the view.
+            let reasons = if reasons.is_empty() { self.view.doubts.clone() } else { reasons };
             return Err(format!("no member answers: {}", reasons.join("; ")));
         }
         let is_awaited = |begun: &&Begun| self.view.members.iter().any(|member| begun.is_awaited_at(member));
@@ -148,7 +150,7 @@ impl<'a> Roll<'a> {
                 "an earlier roll has ordered a restart of member {id}, which may still come, so that member is first"
             ));
         }
-        if self.watcher.history.lock().members.is_none() {
+        if !self.view.is_complete {
             self.operator
                 .report("no member can tell the list of members, so you must have named all of them");
         }

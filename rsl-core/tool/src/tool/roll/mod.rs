@@ -82,6 +82,8 @@ struct Outcome {
     members: Vec<Member>,
     restarted: Vec<String>,
     remaining: Vec<String>,
+    /// The set has told its members, so there are no others.
+    is_complete: bool,
 }
 
 impl Args {
@@ -118,7 +120,8 @@ impl Args {
             roll.survey();
         }
         let remaining = roll.remaining().into_iter().map(|member| member.id.clone()).collect();
-        *outcome = Outcome { members: roll.view.members, restarted: roll.restarted, remaining };
+        let is_complete = roll.view.is_complete;
+        *outcome = Outcome { is_complete, members: roll.view.members, restarted: roll.restarted, remaining };
 
         let Some(lock) = commands.lock else { return result };
         let result = result.and_then(|()| if self.dry_run { Ok(()) } else { lock.record(None) });
@@ -144,6 +147,11 @@ impl Args {
                 self.goal.text()
             )),
             Ok(()) => output::print_line("all members are done"),
+        }
+        if result.is_ok() && !outcome.is_complete {
+            output::print_line(
+                "that holds only for the members that you have named, because none can list the others",
+            );
         }
     }
 }
@@ -181,6 +189,7 @@ impl Outcome {
         json!({
             "ok": result.is_ok(),
             "error": result.as_ref().err(),
+            "membersConfirmed": self.is_complete,
             "restarted": self.restarted,
             "remaining": self.remaining,
             "members": Value::from_iter(self.members.iter().map(member)),

@@ -56,6 +56,8 @@ pub(super) struct View {
     pub(super) doubts: Vec<String>,
     /// The reasons to restart no member that works, and to report no success.
     pub(super) transitions: Vec<String>,
+    /// A member has told the list of members. A legacy member without a checkpoint cannot.
+    pub(super) is_complete: bool,
 }
 
 /// What to do next.
@@ -75,6 +77,7 @@ impl View {
             members: Vec::new(),
             doubts: swap::alarms(history),
             transitions: swap::transitions(latest),
+            is_complete: history.members.is_some(),
         };
         let newest_configuration = latest.answered().map(|status| status.configuration).max();
         for (index, name) in history.addresses.iter().enumerate() {
