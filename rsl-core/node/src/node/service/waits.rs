@@ -1,7 +1,7 @@
 //! Holds the writes whose callers have found the set's version too low, or too few clocks known, and sets
 //! their time when they may enter the log [V7-51] [V7-53].
 //!
-//! The wait for the clocks is short, so later writes wait behind it, and keep their order. A wait for a
+//! The wait for the clocks is short, so later writes wait for it too, and keep their order. A wait for a
 //! version or for a wrong clock may be long, so such a write steps aside.
 
 use std::collections::VecDeque;

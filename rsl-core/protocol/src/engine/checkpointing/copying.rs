@@ -94,7 +94,7 @@ impl Checkpointing {
         let is_new_enough = log.checkpointed_decree >= newest_request.min(oldest_request);
         // After a failure, wait, and then prefer another source.
         let backs_off = cx.now < self.copy_not_before || self.copy_source == Some(from);
-        // A witness needs a checkpoint that its own log continues, and may be behind the member that has it.
+        // A witness needs a checkpoint that its own log continues, and may lag the member that has it.
         let is_continued = cx.role == Role::Secondary && log.checkpointed_decree < cx.passed;
         if cx.settings.is_witness && !is_continued {
             return;

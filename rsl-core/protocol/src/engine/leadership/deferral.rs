@@ -1,6 +1,6 @@
 //! Lets the members with higher ranks stand first. A rank delays an election, and never forbids one [V7-71].
 //!
-//! A witness stands only if a full voter stays behind it. That voter normally fetches what it lacks, and then
+//! A witness stands only if a full voter keeps lagging. That voter normally fetches what it lacks, and then
 //! wins. But it cannot fetch a re-proposal of an entry that only its checkpoint still holds, and the witness
 //! refuses it for lack of that very proposal. One new entry ends that wait [V7-73].
 
@@ -14,7 +14,7 @@ use crate::types::{Decree, Instant, Position};
 
 /// The delay grows for this many ranks above a member, each by a quarter of the election delay.
 const MAX_STEPS: u32 = 3;
-/// A witness stands when a full voter has been behind it for this many election delays, without progress.
+/// A witness stands when a full voter has lagged for this many election delays, without progress.
 const WITNESS_DELAYS: u32 = 2;
 
 /// The wait in one vacancy of the lead.
@@ -23,7 +23,7 @@ pub(super) struct Deferral {
     /// This replica's newest vote. Any other one comes from a new primary, and ends the wait.
     accepted: Position,
     since: Instant,
-    /// At a witness, the highest decree of a full voter that is behind it.
+    /// At a witness, the highest decree of a full voter with a shorter log.
     behind_at: Option<Decree>,
 }
 
