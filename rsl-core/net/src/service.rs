@@ -146,12 +146,6 @@ impl PacketService {
         self.poller.set_spinning(yes);
     }
 
-    /// Hints that a message or a wake-up is imminent, so the next [`wait`](Self::wait) may busy-poll briefly
-    /// before it sleeps.
-    pub const fn expect_message(&mut self) {
-        self.poller.expect_message();
-    }
-
     /// Offers and accepts this kind of lane (a faster path to a peer, such as RDMA) from now on.
     pub fn set_lanes(&mut self, lanes: Arc<dyn Lanes>) {
         self.lanes = Offers::of(LaneKind::Given(lanes));

@@ -90,19 +90,20 @@ impl PacketService {
     }
 
     /// Blocks until a socket is ready, a [`Waker`] is used or `timeout` has passed (`None` means no limit).
-    /// The caller computes the timeout from [`deadline`](Self::deadline) and its own timers.
+    /// The caller computes the timeout from [`deadline`](Self::deadline) and its own timers. Returns whether
+    /// the wait has ended for another reason than the timeout.
     ///
     /// # Errors
     /// When the system's poll fails permanently.
-    pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
+    pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<bool> {
         let timeout = if self.pending_work.is_unfinished { Some(Duration::ZERO) } else { timeout };
-        if let Some(events) = self.poller.wait(timeout)? {
-            for event in events.iter() {
-                self.ready(event);
-            }
-            self.poller.return_buffer(events);
+        let Some(events) = self.poller.wait(timeout)? else { return Ok(true) };
+        let has_work = !events.is_empty() || self.pending_work.is_unfinished;
+        for event in events.iter() {
+            self.ready(event);
         }
-        Ok(())
+        self.poller.return_buffer(events);
+        Ok(has_work)
     }
 
     /// Notes that a socket is ready. The next [`turn`](Self::turn) handles it.

@@ -78,7 +78,7 @@ impl Driver {
             Action::Resolve => {}
             Action::ReadIndex(last, decree) => {
                 self.shared.reads.set_read_index(last, decree);
-                self.net.expect_message();
+                self.read_poll.expect();
             }
             Action::BootstrapEnded(ref token, result) => self.callers.end_bootstrap(token, result),
             Action::Fetch(fetch, from, ref request, kind) => {
@@ -136,7 +136,7 @@ impl Driver {
         work.iter().all(is_short_and_without_caller) && !self.machine.is_watched()
     }
 
-    fn observe(&self, observation: &Observation) {
+    fn observe(&mut self, observation: &Observation) {
         match *observation {
             Observation::Role(role) => {
                 // The counter leaves out planned elections, such as those of a handover.
@@ -151,7 +151,10 @@ impl Driver {
                 self.machine.leader_may_have_changed();
             }
             Observation::Queued(waited) => self.shared.counters.queued(waited),
-            Observation::Voted(took) => self.shared.counters.voted(took),
+            Observation::Voted(took) => {
+                self.request_poll.expect();
+                self.shared.counters.voted(took);
+            }
             Observation::Report(_) | Observation::Stranger(_) => {}
         }
     }
@@ -169,10 +172,14 @@ impl Driver {
             return;
         }
 
-        // Tell the network layer to expect a message soon. A consistent read needs no disk access, so most of
-        // its latency would otherwise come from this thread going to sleep and waking up.
+        // A consistent read needs no disk access, so most of its latency would come from this thread going to
+        // sleep and waking up.
         if matches!(message.kind(), Kind::ReadIndexQuery | Kind::ReadIndexResponse) {
-            self.net.expect_message();
+            self.read_poll.expect();
+        }
+        // The requests may be this member's or forwarded ones. Either kind ends up in a vote.
+        if matches!(message, Message::Vote(_)) {
+            self.request_poll.arrived(now);
         }
         self.shared.counters.sent(match to {
             Destination::AllPeers => self.members.others() as u64,

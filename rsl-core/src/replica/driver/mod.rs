@@ -7,17 +7,20 @@
 //! replica has threads of its own, and otherwise `hosted_loop.rs`.
 
 mod actions;
+mod brief_poll;
 mod callers;
 mod health;
 mod hosted_loop;
 mod loop_threads;
 mod sockets;
+mod waiting;
 mod wake_ups;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use self::brief_poll::BriefPoll;
 use self::callers::Callers;
 pub(crate) use self::loop_threads::LoopThreads;
 use self::sockets::Sockets;
@@ -62,6 +65,9 @@ pub(crate) struct Driver {
     /// A buffer for the messages from other threads.
     mail: Vec<LoopMessage>,
     wake_ups: WakeUps,
+    /// The polling for the messages of consistent reads, and for the next requests of answered clients.
+    read_poll: BriefPoll,
+    request_poll: BriefPoll,
     /// Whether the loop's thread executes decrees itself.
     executes_on_loop: bool,
     /// Whether decrees are queued, and no thread has been woken to execute them.
@@ -131,6 +137,8 @@ impl Driver {
             events: Vec::new(),
             mail: Vec::new(),
             wake_ups: WakeUps::default(),
+            read_poll: BriefPoll::new(brief_poll::READS),
+            request_poll: BriefPoll::new(brief_poll::REQUESTS),
             executes_on_loop: false,
             has_unexecuted_decrees: false,
             is_paused_by_application: false,
@@ -144,14 +152,7 @@ impl Driver {
 
     /// Sleeps until there is work, or until `wake_at`, and then runs one iteration of the loop.
     fn wait_and_turn(&mut self, wake_at: Option<Instant>) -> TurnOutcome {
-        let timeout = self.timeout(wake_at);
-        let takes_requests = self.may_run_node();
-        let Driver { shared, net, .. } = self;
-        let waited = shared.mailbox.sleep(|| {
-            let has_requests = takes_requests && shared.request_queue.is_due();
-            net.wait(if has_requests { Some(Duration::ZERO) } else { timeout })
-        });
-        if let Err(error) = waited {
+        if let Err(error) = self.wait(wake_at) {
             return TurnOutcome::stop(StopReason::NetworkFailed(error.to_string()));
         }
         if self.is_paused() {
