@@ -6,7 +6,8 @@
 //! A subscriber could not do this job. A global one would take the place of the program's own. Even one for a
 //! single thread would stop `tracing` from passing the program's events to the crate `log`.
 
-use std::fmt::{Arguments, Write as _};
+use std::cell::Cell;
+use std::fmt::{self, Arguments, Display, Formatter, Write as _};
 use std::sync::OnceLock;
 
 #[doc(hidden)]
@@ -40,6 +41,21 @@ pub fn text(message: Arguments<'_>, fields: &[(&str, Arguments<'_>)]) -> String 
     text
 }
 
+/// The text of an event, which notes whether anybody has formatted it.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Line {
+    pub text: String,
+    pub is_taken: Cell<bool>,
+}
+
+impl Display for Line {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        self.is_taken.set(true);
+        f.write_str(&self.text)
+    }
+}
+
 /// Calls [`text()`] for the arguments of an event. The brackets collect the fields that have been read.
 #[doc(hidden)]
 #[macro_export]
@@ -64,16 +80,18 @@ macro_rules! text_of {
     };
 }
 
-/// Gives an event to the subscriber, or else to the fallback.
+/// Gives an event to the subscriber, or else to a logger of the crate `log`, or else to the fallback.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! with_fallback {
     ($original:ident $level:literal $($event:tt)+) => {
         if let Some(write) = $crate::fallback() {
-            let text = $crate::text_of!([] $($event)+);
-            write(&format!("{} {}: {text}", $level, module_path!()));
-            // Without a subscriber, `tracing` may still pass the event to the crate `log`.
-            $crate::original::$original!("{text}");
+            let line = $crate::Line { text: $crate::text_of!([] $($event)+), is_taken: false.into() };
+            // With its feature `log`, `tracing` passes the event to the logger of that crate.
+            $crate::original::$original!("{line}");
+            if !line.is_taken.get() {
+                write(&format!("{} {}: {}", $level, module_path!(), line.text));
+            }
         } else {
             $crate::original::$original!($($event)+);
         }
