@@ -55,15 +55,19 @@ unsafe extern "C" fn log(ctx: *mut c_void, _: i32, text: *const c_char) {
 
 unsafe extern "C" fn read(_: *mut c_void, _: *const c_void) {}
 
-/// Fails at "fail". Answers all else with the status of a local read.
+const USUAL_ANSWER: i32 = 42;
+
+/// Fails at "fail", and answers "read inside apply" with the status of a local read.
 unsafe extern "C" fn apply(state: *mut c_void, command: *const rsl_command, answer: *mut rsl_output) -> i32 {
     // SAFETY: the library passes valid pointers, and the handle lives while commands are applied.
     unsafe {
-        if std::slice::from_raw_parts((*command).bytes, (*command).len) == b"fail" {
-            return rsl_callback_failed(c"as it was told".as_ptr());
-        }
-        let status =
-            rsl_replica_read_local(seen(state).replica.load(Ordering::SeqCst), Some(read), null_mut());
+        let status: i32 = match std::slice::from_raw_parts((*command).bytes, (*command).len) {
+            b"fail" => return rsl_callback_failed(c"as it was told".as_ptr()),
+            b"read inside apply" => {
+                rsl_replica_read_local(seen(state).replica.load(Ordering::SeqCst), Some(read), null_mut())
+            }
+            _ => USUAL_ANSWER,
+        };
         rsl_output_write(answer, (&raw const status).cast(), 4)
     }
 }
@@ -200,7 +204,8 @@ fn a_failed_start_names_its_reason_and_releases_the_application() {
 fn a_call_that_would_wait_for_its_callback_is_refused() {
     let (seen, directory) = (Seen::default(), marked_directory());
     let replica = start(&application(&seen), &directory, USUAL).unwrap();
-    assert_eq!(outcome(&begin(|| (), |ctx| write(replica, b"", ctx))).1, RSL_E_REENTRANT.to_ne_bytes());
+    let (_, answer, _) = outcome(&begin(|| (), |ctx| write(replica, b"read inside apply", ctx)));
+    assert_eq!(answer, RSL_E_REENTRANT.to_ne_bytes());
     // SAFETY: it is a handle.
     unsafe { rsl_replica_free(replica) };
 }
@@ -392,7 +397,7 @@ fn a_subscription_continues_after_any_command_of_a_long_batch() {
         subscribe(replica, Some(from)).0.into_iter().map(|(command, ..)| command).collect()
     };
     let (changes, next) = subscribe(replica, Some(&first));
-    assert!(changes.iter().all(|(_, answer, _)| *answer == RSL_E_REENTRANT.to_ne_bytes()));
+    assert!(changes.iter().all(|(_, answer, _)| *answer == USUAL_ANSWER.to_ne_bytes()));
     assert_eq!(commands_from(&first), commands[..1024]);
     assert_eq!(commands_from(&next), commands[1024..]);
     for at in [0, 1, 700, 1023] {

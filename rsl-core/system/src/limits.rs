@@ -163,9 +163,13 @@ pub fn is_scarce(socket: &impl std::os::fd::AsRawFd) -> bool {
     if !RESERVE.fill(reserve_size()) {
         return true;
     }
-    let Some(limit) = open_file_limit() else { return false };
-    let kept_free = (limit / 4).min(256);
-    number + kept_free >= limit
+    open_file_limit().is_some_and(|limit| number >= first_scarce(limit))
+}
+
+/// The lowest descriptor that is kept for the replica, if the process may open `limit` files.
+#[cfg(unix)]
+fn first_scarce(limit: u64) -> u64 {
+    limit - (limit / 4).min(256)
 }
 
 /// Always false, because this platform has no limit of open files.
@@ -265,9 +269,8 @@ mod tests {
                 self.0
             }
         }
-        let Some(limit) = open_file_limit() else { return };
-        let fd = |number: u64| Fd(i32::try_from(number).unwrap_or(i32::MAX));
-        assert!(is_scarce(&fd(limit - 1)) && is_scarce(&fd(limit - (limit / 4).min(256))));
-        assert!(!is_scarce(&fd(limit - (limit / 4).min(256) - 1)) && !is_scarce(&fd(3)));
+        assert_eq!([64, 1024, 65_536].map(first_scarce), [48, 768, 65_280]);
+        assert!(!is_scarce(&Fd(3)));
+        assert_eq!(is_scarce(&Fd(i32::MAX)), open_file_limit().is_some());
     }
 }

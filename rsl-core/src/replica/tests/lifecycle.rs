@@ -422,33 +422,61 @@ fn callback_threads_come_from_the_spawner() {
     assert_eq!(created, [0, 3, 0, 0, 0]);
 }
 
-/// Started for a bootstrap, the replica is inactive without members. Bootstrap checks its arguments in order.
-/// Then the set is stored, and a restart needs no second call. A single member can change its
-/// configuration [API-90] [API-91] [API-49] [API-88] [API-89] [API-93] [SCN-2] [SCN-3] [SCN-4].
-#[test]
-fn a_sole_member_is_bootstrapped() {
-    let place = TestDirectory::new();
-    let node = place.node(0);
-    let setup = || Setup::new(place.config().build().unwrap(), ProtocolVersion::V6, node.clone());
+/// Starts the first member of `place` without a list of members.
+fn start_for_bootstrap(place: &TestDirectory) -> (Replica, Arc<Recorder>) {
+    let setup = Setup::new(place.config().build().unwrap(), ProtocolVersion::V6, place.node(0));
     let recorder = Arc::new(Recorder::default());
-    let replica = Replica::start(setup(), Arc::clone(&recorder) as _).unwrap();
+    (Replica::start(setup, Arc::clone(&recorder) as _).unwrap(), recorder)
+}
+
+/// Started for a bootstrap, the replica is inactive without members. Bootstrap checks its arguments in
+/// order [API-49] [API-88] [API-89] [SCN-2] [SCN-3].
+#[test]
+fn a_bootstrap_refuses_wrong_members_and_a_second_call() {
+    let place = TestDirectory::new();
+    let (replica, _) = start_for_bootstrap(&place);
     assert_eq!(replica.status().unwrap().role, Role::Inactive);
     assert!(!replica.is_in_stable_state());
     assert_eq!(replicate(&replica, b"x", 1), Err(Refused::NotPrimary));
     assert_eq!(replica.configuration().0, 0);
-    let set = members(std::slice::from_ref(&node));
-    let empty = replica.bootstrap(MemberSet::default(), TEST_TIMEOUT);
-    assert_eq!(empty, Err(Refused::InvalidParameter));
-    let stranger = members(&[place.node(1)]);
-    assert_eq!(replica.bootstrap(stranger, TEST_TIMEOUT), Err(Refused::BootstrapFailed));
+    assert_eq!(replica.bootstrap(MemberSet::default(), TEST_TIMEOUT), Err(Refused::InvalidParameter));
+    assert_eq!(replica.bootstrap(members(&[place.node(1)]), TEST_TIMEOUT), Err(Refused::BootstrapFailed));
+    let set = members(&[place.node(0)]);
     assert_eq!(replica.bootstrap(set.clone(), TEST_TIMEOUT), Ok(()));
-    assert_eq!(replica.bootstrap(set.clone(), TEST_TIMEOUT), Err(Refused::AlreadyBootstrapped));
+    assert_eq!(replica.bootstrap(set, TEST_TIMEOUT), Err(Refused::AlreadyBootstrapped));
+    replica.unload();
+}
+
+/// A bootstrap stores the set, so a restart needs no second call [API-89] [SCN-2] [SCN-4].
+#[test]
+fn a_sole_member_is_bootstrapped_once() {
+    let place = TestDirectory::new();
+    let (replica, recorder) = start_for_bootstrap(&place);
+    let set = members(&[place.node(0)]);
+    assert_eq!(replica.bootstrap(set.clone(), TEST_TIMEOUT), Ok(()));
     wait_for(&recorder, |events| events.contains(&Event::Recovered));
     assert_eq!(
         recorder.events()[..4],
         [Event::Loaded(None), Event::Saved(0), Event::Configuration(0), Event::Status(true)]
     );
-    assert_eq!(replica.configuration(), (1, Arc::new(set.clone())));
+    let first = (1, Arc::new(set));
+    assert_eq!(replica.configuration(), first);
+    replica.unload();
+
+    let (replica, recorder) = start_for_bootstrap(&place);
+    wait_for(&recorder, |events| events.contains(&Event::Recovered));
+    assert_eq!(replica.configuration(), first);
+    replica.unload();
+}
+
+/// The new configuration survives a restart [API-90] [API-91] [API-93].
+#[test]
+fn a_sole_member_changes_its_configuration() {
+    let place = TestDirectory::new();
+    let (replica, recorder) = start_for_bootstrap(&place);
+    let set = members(&[place.node(0)]);
+    assert_eq!(replica.bootstrap(set.clone(), TEST_TIMEOUT), Ok(()));
+    wait_for(&recorder, |events| events.contains(&Event::Recovered));
     let changed = MemberSet { cookie: Bytes::from_static(b"second"), ..set };
     assert_eq!(replica.change_configuration(changed.clone(), Cookie(5)), Ok(()));
     wait_for(&recorder, |events| events.contains(&Event::Configuration(5)));
@@ -457,8 +485,7 @@ fn a_sole_member_is_bootstrapped() {
     until(|| replica.current_sequence_number() > at);
     replica.unload();
 
-    let recorder = Arc::new(Recorder::default());
-    let replica = Replica::start(setup(), Arc::clone(&recorder) as _).unwrap();
+    let (replica, recorder) = start_for_bootstrap(&place);
     wait_for(&recorder, |events| events.contains(&Event::Recovered));
     assert_eq!(replica.configuration().0, 2);
     replica.unload();

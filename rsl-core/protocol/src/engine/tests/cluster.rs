@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::harness::Cluster;
-use crate::engine::{AbortReason, Command, Event, Role};
+use crate::engine::{AbortReason, Apply, Command, Event, Role};
 use crate::types::ProtocolVersion;
 
 const LONG: Duration = Duration::from_secs(120);
@@ -20,20 +20,25 @@ fn elected(count: u64) -> (Cluster, u64) {
 /// order [PROTO-116] [PROTO-128].
 #[test]
 fn a_fresh_set_elects_and_replicates() {
+    let requests: Vec<&str> = "a b c d e f g h i j k l m n o p q r s t".split(' ').collect();
     for count in [1, 2, 3, 4, 5, 7] {
         let (mut cluster, primary) = elected(count);
-        for token in 1..=20 {
-            cluster.replicas.get_mut(&primary).unwrap().replicate(token, "request");
+        for (token, request) in (1..).zip(&requests) {
+            cluster.replicas.get_mut(&primary).unwrap().replicate(token, request);
             cluster.run(Duration::from_millis(10));
         }
         cluster.run(Duration::from_secs(3));
         let expected: Vec<_> = (1..=20).map(|token| (token, None)).collect();
         assert_eq!(cluster.replicas[&primary].ended(), expected, "{count} members");
         cluster.check_agreement();
-        let passed = |member: &u64| cluster.replicas[member].engine.status().passed;
-        let lead = passed(&primary);
-        for member in cluster.replicas.keys() {
-            assert!(passed(member) >= lead.previous(), "member {member} of {count} lags");
+        for (member, replica) in &cluster.replicas {
+            let mut executed = Vec::new();
+            for apply in &replica.applied {
+                if let Apply::Execute { vote, .. } = apply {
+                    executed.extend(vote.request_slices().map(|request| str::from_utf8(request).unwrap()));
+                }
+            }
+            assert_eq!(executed, requests, "member {member} of {count}");
         }
         assert_eq!(cluster.primary(), Some(primary));
     }
