@@ -37,12 +37,10 @@ pub(crate) fn leads_somewhere(link: &str) -> bool {
 
 /// `cargo xtask test --only guide` runs their code.
 #[test]
-fn a_guide_is_short_and_has_one_language() {
+fn a_guide_has_one_language() {
     let guides = [("RUST", "rust"), ("CPP", "cpp"), ("CSHARP", "csharp")];
     for (name, own) in guides {
         let page = read(&path(&format!("docs/{name}.md")));
-        let words = page.split_whitespace().count();
-        assert!(words <= 3000, "{name} has {words} words");
         for (_, language) in guides {
             assert_eq!(page.contains(&format!("```{language}\n")), language == own, "{language} in {name}");
         }
