@@ -26,9 +26,9 @@ jobs:
     timeout-minutes: 60
     steps:
       - run: git config --global core.autocrlf false
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - uses: actions/setup-dotnet@v4
+      - uses: actions/setup-dotnet@v6
         with:
           dotnet-version: 10.0.x
       # One after the other, because Microsoft's linker writes `rsl.pdb` for both `rsl.dll` and `rsl.exe`.
@@ -47,7 +47,7 @@ jobs:
           7z x -otarget/unpacked target/dotnet/package/ManagedRSLib.*.nupkg
           cd target/unpacked/tools/win-x64
           ./rsl.exe conformance --host './rsl-host.exe --id {id} --dir {dir} --version {version} --members {members} --self {self} --control {control} --events {events} --execlog {execlog}'
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ManagedRSLib
           path: target/dotnet/package/ManagedRSLib.*.nupkg
@@ -63,7 +63,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: ManagedRSLib
       - run: gh release upload "$TAG" ManagedRSLib.*.nupkg --repo "$GITHUB_REPOSITORY"

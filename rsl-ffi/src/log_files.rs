@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use chrono::Local;
+use jiff::Zoned;
 use rsl_core_storage::OsDisk;
 
 use crate::log::{
@@ -27,7 +27,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_TEXT: usize = 1023;
 const MAX_ENTRY: usize = 8 << 10;
 /// The time from 1601-01-01, the epoch of the Windows `FILETIME`, to 1970-01-01, in units of 100 ns.
-const FILETIME_OFFSET: i64 = 116_444_736_000_000_000;
+const FILETIME_OFFSET: i128 = 116_444_736_000_000_000;
 
 /// The log files of a process.
 pub(crate) struct LogFiles {
@@ -113,7 +113,7 @@ impl LogFiles {
         let file = self.file.as_mut().ok_or(io::ErrorKind::StorageFull)?;
         if self.lost > 0 {
             file.flush()?;
-            let report = text(&lost_entries(self.lost));
+            let report = text(&lost_entries(self.lost), &Zoned::now());
             file.write_all(report.as_bytes())?;
             self.size += report.len() as u64;
             self.lost = 0;
@@ -219,7 +219,7 @@ pub(crate) struct Line {
 
 impl Line {
     pub(crate) fn of(entry: &Entry) -> Line {
-        Line { text: text(entry), urgent: entry.level >= LEVEL_ERROR }
+        Line { text: text(entry, &Zoned::now()), urgent: entry.level >= LEVEL_ERROR }
     }
 
     /// An empty line that only makes the writer flush its buffer.
@@ -229,7 +229,7 @@ impl Line {
 }
 
 /// Formats a diagnostic log entry as one line.
-fn text(entry: &Entry) -> String {
+fn text(entry: &Entry, now: &Zoned) -> String {
     let letter = match entry.level {
         LEVEL_STATUS => 's',
         LEVEL_WARNING => 'w',
@@ -244,14 +244,13 @@ fn text(entry: &Entry) -> String {
         LOG_RSL => "RSL",
         _ => "Logging",
     };
-    let now = Local::now();
-    let filetime = now.timestamp_nanos_opt().map_or(0, |nanos| nanos / 100 + FILETIME_OFFSET);
+    let filetime = now.timestamp().as_nanosecond() / 100 + FILETIME_OFFSET;
     let title = entry.title.replace([',', '\r', '\n'], ".");
     let pairs = truncated(&entry.text, MAX_TEXT);
     let mut line = format!(
         "{letter},{},{area},{title},SrcFile=\"{}\" SrcFunc=\"{}\" SrcLine=\"{}\" Pid=\"{}\" Tid=\"{}\" \
          TS=\"0x{filetime:016X}\" {pairs}",
-        now.format("%m/%d/%Y %H:%M:%S:%3f"),
+        now.strftime("%m/%d/%Y %H:%M:%S:%3f"),
         entry.file,
         entry.function,
         entry.line,
@@ -297,19 +296,16 @@ mod tests {
     /// [API-110] [HARD-578] The shape of a line; an Alert is written too.
     #[test]
     fn a_line_has_the_shape_of_legacy() {
-        let line = text(&entry(LEVEL_ALERT, "too, big\n", "size=\"7\""));
+        let now: Zoned = "2026-03-04T05:06:07.0089+02:00[+02:00]".parse().unwrap();
+        let line = text(&entry(LEVEL_ALERT, "too, big\n", "size=\"7\""), &now);
         let parts: Vec<&str> = line.splitn(5, ',').collect();
-        assert_eq!((parts[0], parts[2], parts[3]), ("x", "RSL", "too. big."));
-        let digits = |text: &str| text.chars().filter(char::is_ascii_digit).count();
-        assert_eq!((parts[1].len(), digits(parts[1])), (23, 17), "{}", parts[1]);
+        assert_eq!(parts[..4], ["x", "03/04/2026 05:06:07:008", "RSL", "too. big."]);
         assert!(parts[4].starts_with("SrcFile=\"a.rs\" SrcFunc=\"rsl_core::engine\" SrcLine=\"7\" Pid=\""));
-        assert!(parts[4].contains(" TS=\"0x01D") && parts[4].ends_with(" size=\"7\"\r\n"), "{}", parts[4]);
-        let long = super::text(&entry(LEVEL_ERROR, &"t".repeat(9000), &"x".repeat(2000)));
+        assert!(parts[4].ends_with(" TS=\"0x01DCAB83D82BD528\" size=\"7\"\r\n"), "{}", parts[4]);
+        let long = text(&entry(LEVEL_ERROR, &"t".repeat(9000), &"x".repeat(2000)), &now);
         assert_eq!(long.len(), MAX_ENTRY);
-        assert!(
-            super::text(&entry(LEVEL_ERROR, "t", &"x".repeat(2000)))
-                .ends_with(&format!(" {}\r\n", "x".repeat(1023)))
-        );
+        let cut = text(&entry(LEVEL_ERROR, "t", &"x".repeat(2000)), &now);
+        assert!(cut.ends_with(&format!(" {}\r\n", "x".repeat(1023))));
     }
 
     /// [API-109] [HARD-579] Files go on where they ended, roll at 10 MiB, and ten are kept; digits in the
