@@ -15,6 +15,7 @@ use rsl_core_protocol::wire::{
 use crate::legacy::Samples;
 use crate::{DIRECTORY, Dump, SET, claim, member};
 
+/// [V7-1] [V7-79]
 #[test]
 fn messages_between_members_keep_their_bytes() {
     let (mut dump, header) = (Dump::default(), Samples::new(ProtocolVersion::V6).header);

@@ -1,4 +1,4 @@
-//! The release of the library that a member runs, which it announces among its features [V7-1].
+//! The release of the library that a member runs, which it announces among its features [V7-77].
 //!
 //! The number travels in the feature bits, because those already reach every place that refuses a feature:
 //! the offer of a new member, also through a member of 2.0.0, and `identity.dat`. That file keeps only the

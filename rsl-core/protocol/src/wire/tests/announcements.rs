@@ -74,7 +74,7 @@ fn the_layout_of_the_trailer() {
 }
 
 /// A damaged or unknown trailer is ignored, and the message remains valid. Of a longer trailer, the known
-/// fields are read [V7-1].
+/// fields are read [V7-78].
 #[test]
 fn damaged_trailers_are_no_trailers() {
     let message = &smallest_messages(ProtocolVersion::V6)[5];
@@ -119,7 +119,7 @@ fn damaged_trailers_are_no_trailers() {
     assert_eq!((whole.len(), found(&whole)), (201, Some(with_lane)));
 }
 
-/// [V7-1]
+/// [V7-77]
 #[test]
 fn the_features_name_the_release() {
     let Release::Numbered(major, minor) = Release::of(announcement().features) else { panic!("legacy") };
@@ -144,7 +144,7 @@ fn a_directory_remembers_the_major_number() {
 }
 
 /// The decoder of 2.0.0 takes any 32 bits as the features, and then only tests single bits. So it accepts a
-/// trailer that differs from its own in no other place, and in none of those bits [V7-1].
+/// trailer that differs from its own in no other place, and in none of those bits [V7-76] [V7-77].
 #[test]
 fn release_2_0_0_finds_no_difference_from_its_own_trailer() {
     const TESTED_BITS: u32 = 1 | 2 | 4 | 8 | 16 | 32 | 256;
