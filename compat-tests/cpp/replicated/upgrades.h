@@ -77,7 +77,7 @@ inline void upgrades() {
     THROWS(Failed, "`load` does not undo `save`", rsl::TestSet<TillWithSavedDigest>(3).shake(1, 0, amount, cents));
 }
 
-// [V7-53]
+// [V7-80] [V7-81] [V7-82]
 inline void held_upgrade() {
     std::optional<Replica> set[3];
     const auto all = [&](auto holds) {

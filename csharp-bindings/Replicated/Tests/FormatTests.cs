@@ -44,7 +44,7 @@ static partial class FormatTests
         Equal("""{"Amount":5,"To":"ä","Parts":null} """, logged);
     }
 
-    /// <summary>[V7-53] A member of raw bytes stands for a newer build, and writes the log that the older one then reads.</summary>
+    /// <summary>[V7-84] A member of raw bytes stands for a newer build, and writes the log that the older one then reads.</summary>
     [Test]
     static async Task AMemberEndsAtAFieldThatItWouldDrop()
     {

@@ -1,4 +1,4 @@
-// The version of a set rises only when somebody finishes the upgrade [V7-53].
+// The version of a set rises only when somebody finishes the upgrade [V7-80] [V7-81].
 
 namespace Tests;
 

@@ -49,7 +49,7 @@ static class UpgradeTests
         Check(!(await Alerts<Frozen<Emptied>>("1.2")).Contains("has no field"));
     }
 
-    /// <summary>[V7-53]</summary>
+    /// <summary>[V7-83]</summary>
     [Test]
     static async Task AnUnreadableCommandNamesItsFieldItsPositionAndTheCure()
     {

@@ -1,5 +1,5 @@
 //! An upgrade that is not finished, by default or by the setting `max_set_version`, and the ways back from
-//! it, as the manual has them [V7-53] [V7-63].
+//! it, as the manual has them [V7-80] [V7-82] [V7-63].
 
 use std::fs;
 

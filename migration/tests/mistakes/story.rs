@@ -78,7 +78,7 @@ fn a_set_survives_the_mistakes_of_its_service() {
     a_key_is_deleted(&mut set);
 }
 
-/// [V7-53]
+/// [V7-53] [V7-81] [V7-82]
 fn version_2_comes_too_early(set: &mut Set) {
     let append = r#"{"Append":["b","2"]}"#;
     for id in [1, 2] {

@@ -1,4 +1,4 @@
-//! Finds the values of an earlier version's JSON command for which this build has no field [V7-53].
+//! Finds the values of an earlier version's JSON command for which this build has no field [V7-86].
 //!
 //! `serde` does not tell all that it ignores. So, as in [`check_whole`](super::json::check_whole), the
 //! command is encoded again, and what is then missing is a *suspect*. A *probe* replaces a suspect with a
@@ -354,7 +354,7 @@ mod tests {
         C::decode(json.as_bytes()).unwrap().values_without_a_field(json.as_bytes()).join(" ")
     }
 
-    /// [V7-53]
+    /// [V7-86]
     #[test]
     fn a_value_is_named_if_nothing_reads_it() {
         for (json, names) in [
@@ -381,7 +381,7 @@ mod tests {
         assert_eq!(dropped::<Option<Pay>>("\x01{\"tip\":1} "), "tip");
     }
 
-    /// [V7-53]
+    /// [V7-86]
     #[test]
     fn the_length_of_a_list_of_variants_does_not_matter() {
         let step = |kind: &str| format!(r#"{{"kind":"{kind}","number":1}}"#);
@@ -397,7 +397,7 @@ mod tests {
         }
     }
 
-    /// [V7-53]
+    /// [V7-86]
     #[test]
     fn a_value_is_not_named_if_it_is_empty_read_or_listed() {
         for json in [
@@ -444,7 +444,7 @@ mod tests {
 
     crate::json_codec!(Hints, Hinted);
 
-    /// [V7-53]
+    /// [V7-86]
     #[test]
     fn a_command_of_this_build_has_no_value_without_a_field() {
         let price = || Price { cents: 5, currency: Some("EUR".to_owned()) };

@@ -1,5 +1,5 @@
 //! The checks of [`json_codec!`](crate::json_codec), which ensure that a command survives encoding and
-//! decoding [V7-53] [V7-60].
+//! decoding [V7-84] [V7-60].
 //!
 //! There are two checks. Before a write, [`seal`] refuses a command that would decode as another value, and
 //! may mark its bytes with a *seal*. When a member applies a sealed command, [`check_whole`] fails if this
@@ -286,7 +286,7 @@ mod tests {
         command.seal(&bytes, wants_seal).ok()
     }
 
-    /// [V7-53]
+    /// [V7-84]
     #[test]
     fn only_a_field_that_nothing_reads_is_dropped() {
         for (json, field) in [
@@ -358,7 +358,7 @@ mod tests {
 
     crate::json_codec!(Holder);
 
-    /// [V7-53]
+    /// [V7-84]
     #[test]
     fn only_a_command_that_cannot_have_lost_a_field_skips_the_check() {
         for (pattern, is_plain) in [
@@ -387,7 +387,7 @@ mod tests {
         }
     }
 
-    /// The writer has a `Vec`, or a map with other keys [V7-53].
+    /// The writer has a `Vec`, or a map with other keys [V7-84].
     #[test]
     fn items_that_a_set_or_a_map_merges_are_dropped() {
         #[derive(Serialize, Deserialize)]

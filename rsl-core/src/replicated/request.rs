@@ -24,7 +24,7 @@ pub(super) fn decode<C: Codec>(command: &[u8]) -> C {
     C::decode(command).unwrap_or_else(|error| unreadable(&C::locate_error(command, error)))
 }
 
-/// Like `decode`, but also panics if decoding has dropped a field or an item of the command [V7-53].
+/// Like `decode`, but also panics if decoding has dropped a field or an item of the command [V7-84].
 pub(super) fn decode_whole<C: Codec>(bytes: &[u8]) -> C {
     let (command, is_whole) =
         C::decode_watched(bytes).unwrap_or_else(|error| unreadable(&C::locate_error(bytes, error)));
@@ -35,7 +35,7 @@ pub(super) fn decode_whole<C: Codec>(bytes: &[u8]) -> C {
 }
 
 /// Reports the values that decoding has dropped from `bytes`, and panics if the member must stop for
-/// one [V7-53].
+/// one [V7-86].
 pub(super) fn check_values(command: &impl Codec, bytes: &[u8], check: &ValueCheck) {
     for name in command.values_without_a_field(bytes) {
         check.note_dropped(&name).unwrap_or_else(|error| unreadable(&error));

@@ -61,7 +61,7 @@ impl<A: Replicable> Replicated<A> {
                 }
             }
         };
-        // A service without versions relies on the seal to stop a build that would drop a field [V7-53].
+        // A service without versions relies on the seal to stop a build that would drop a field [V7-84].
         let wants_seal = !core.has_versions();
         let envelope = Envelope { kind, time: Some(time), wants_seal };
         let request = encode(envelope, command, &self.inner.budget, reservation)

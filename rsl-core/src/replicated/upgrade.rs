@@ -1,4 +1,4 @@
-//! The call that makes an upgrade of the service final [V7-53].
+//! The call that makes an upgrade of the service final [V7-81].
 
 use std::time::{Duration, Instant};
 

@@ -129,7 +129,7 @@ macro_rules! build {
 build!(Listing, ListedEntry, removed from commands: ["note"]);
 build!(NotListing, Entry, removed from commands: []);
 
-/// [V7-53] [V7-58] The setting has let a replay drop the `note` of a command. The declaration stops there,
+/// [V7-86] [V7-58] The setting has let a replay drop the `note` of a command. The declaration stops there,
 /// until the build lists that field.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_digest_that_the_setting_has_changed_opens_whole_with_the_declaration() {

@@ -1,4 +1,4 @@
-// Finds the values of an earlier version's command for which this build has no field [V7-53].
+// Finds the values of an earlier version's command for which this build has no field [V7-86].
 //
 // The command is encoded again, and what is then missing is a suspect. A probe replaces a suspect with a value that fits no type. If
 // the command still decodes as before, nothing reads that value. rsl-core/src/replicated/dropped_values.rs does the same.

@@ -1,4 +1,4 @@
-// Finds a field of a command in JSON that its type has dropped, as rsl-core/src/replicated/json.rs does [V7-53].
+// Finds a field of a command in JSON that its type has dropped, as rsl-core/src/replicated/json.rs does [V7-84].
 
 using System.Text;
 using System.Text.Json;

@@ -58,7 +58,7 @@ internal static unsafe class StateCallbacks
         }
     }
 
-    /// <summary>Throws if the member must stop, because its build has no field for this value of a command [V7-53].</summary>
+    /// <summary>Throws if the member must stop, because its build has no field for this value of a command [V7-86].</summary>
     private static void NoteDroppedValue(string name)
     {
         if (Native.rsl_note_dropped_value(name) == Native.StateError)

@@ -92,7 +92,7 @@ impl<'a> Restoring<'a> {
 
     /// Before the replay, scans the log for entries that refer to earlier decrees, such as agreed digests and
     /// an operator's instructions to skip a command. Skips are also stored in a separate file, but the logs
-    /// may have been copied here without that file [V7-58] [V7-53] [V7-52].
+    /// may have been copied here without that file [V7-58] [V7-85] [V7-52].
     fn read_ahead(&self, after: Decree) {
         let service = &self.executor.state.service;
         // A service needs the scan for its digests or, without versions, for `Kind::Readable`. A directory in
@@ -289,7 +289,7 @@ impl StartTarget for Restoring<'_> {
         *self.executor.state.set_identity.lock() = directory.set();
         // Do not check commands before the last fork of the history for unknown fields. A fork means that an
         // operator restored or recovered the set, and did so in order to run this build on those
-        // commands [V7-53].
+        // commands [V7-85].
         if let Some(fork) = directory.lineage.as_ref().and_then(|lineage| lineage.forks.last()) {
             self.executor.state.service.note_readable(fork.decree.next());
         }

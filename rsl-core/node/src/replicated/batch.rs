@@ -63,7 +63,7 @@ impl<T> Batch<'_, T> {
     }
 
     /// Returns true if the batch's commands need not be checked for unknown fields. That holds if the set has
-    /// applied them before, or if the service uses versions to admit commands [V7-53].
+    /// applied them before, or if the service uses versions to admit commands [V7-84] [V7-85].
     pub const fn is_trusted(&self) -> bool {
         self.is_trusted
     }

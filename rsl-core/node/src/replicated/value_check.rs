@@ -1,4 +1,4 @@
-//! Decides what happens when a build drops a value of a command, because it has no field for it [V7-53].
+//! Decides what happens when a build drops a value of a command, because it has no field for it [V7-86].
 //!
 //! The application's codec finds such values. Usually the digests in the log show whether they mattered, so
 //! the member only notes their names for the message about a wrong digest. That is not enough for a build
@@ -78,7 +78,7 @@ impl ValueCheck {
 mod tests {
     use super::*;
 
-    /// [V7-53]
+    /// [V7-86] [V7-88]
     #[test]
     fn the_version_of_a_command_decides_how_it_is_checked() {
         use Strictness::{Notes, Stops};

@@ -31,7 +31,7 @@ const DIGEST: &[u8] = b"RSLAGREE";
 /// A request of kind `ALARM` with this prefix and a decree says that the commands up to that decree need no
 /// check for unknown fields.
 const READABLE: &[u8] = b"RSLKNOWN";
-/// A command that ends with this byte must be checked for unknown fields [V7-53].
+/// A command that ends with this byte must be checked for unknown fields [V7-84].
 const SEAL: u8 = b' ';
 /// This bit is set in a request's kind byte if a timestamp follows that byte.
 const TIMED: u8 = 0x80;

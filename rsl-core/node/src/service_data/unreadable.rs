@@ -1,5 +1,5 @@
 //! Recognises the error for a command that this build cannot decode. It needs another remedy than a command
-//! that makes the application fail [V7-53].
+//! that makes the application fail [V7-83].
 
 /// The words with which each language reports that it cannot decode a command. They never change, because
 /// compiled C++ programs and the file `execution.txt` hold them.

@@ -1,5 +1,5 @@
 //! Why a command cannot enter the log yet, and the rules that its caller and the node both go by [V7-51]
-//! [V7-53].
+//! [V7-53] [V7-82].
 
 use std::sync::OnceLock;
 

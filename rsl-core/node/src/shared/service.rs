@@ -97,7 +97,7 @@ pub struct ServiceState {
     /// The state has been unchecked for much longer than the members need to agree on a digest.
     pub(crate) is_check_overdue: AtomicBool,
     /// Commands up to this decree are not checked for unknown fields. The value comes from the local log or
-    /// from a peer's report [V7-53].
+    /// from a peer's report [V7-85].
     readable_through: AtomicU64,
     /// As primary, this member saves checkpoints itself, because it cannot use the other members'
     /// checkpoints.
@@ -150,7 +150,7 @@ impl ServiceState {
         self.checks.get().copied().unwrap_or_default()
     }
 
-    /// The lowest setting `max_set_version` of any member, as far as this one knows [V7-53].
+    /// The lowest setting `max_set_version` of any member, as far as this one knows [V7-82].
     pub(crate) fn max_set_version(&self) -> Option<u32> {
         self.checks().max_set_version.into_iter().chain(*self.max_set_version_of_others.lock()).min()
     }
@@ -188,7 +188,7 @@ impl ServiceState {
         self.readable_through.fetch_max(through.0, Ordering::Relaxed);
     }
 
-    /// Whether the commands of this decree need no check for unknown fields [V7-53].
+    /// Whether the commands of this decree need no check for unknown fields [V7-85].
     pub(crate) fn is_readable(&self, decree: Decree) -> bool {
         // If the service has no digest, a decree that failed before the restart is always checked for unknown
         // fields again. Without a digest, nothing else would detect that this member ignores a field.

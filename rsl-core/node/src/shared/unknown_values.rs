@@ -1,4 +1,5 @@
-//! The names of the values that a member has met, and for which its build has no field [V7-60] [V7-53].
+//! The names of the values that a member has met, and for which its build has no
+//! field [V7-60] [V7-87] [V7-88].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,7 +66,7 @@ impl UnknownValues {
 mod tests {
     use super::*;
 
-    /// [V7-53]
+    /// [V7-87]
     #[test]
     fn a_matched_digest_clears_a_value_of_suspicion() {
         let mut values = UnknownValues::default();
@@ -81,7 +82,7 @@ mod tests {
         assert_eq!(values.dropped_after(Decree::ZERO).len(), MAX_UNKNOWN_NAMES);
     }
 
-    /// [V7-53]
+    /// [V7-88]
     #[test]
     fn a_refused_name_is_known_in_any_style() {
         let mut values = UnknownValues::default();

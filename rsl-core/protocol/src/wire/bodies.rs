@@ -237,7 +237,7 @@ bodies! {
         /// Why the sender's last digest has failed.
         pub failed_digest: Option<Bytes>,
         /// The version above which the set must not rise now. To a tool, a member reports only its setting
-        /// `max_set_version` here [V7-53].
+        /// `max_set_version` here [V7-80].
         pub max_set_version: Option<u32>,
         /// Whether a build with the version of the set could start on the sender's files. `None` if the
         /// sender keeps no files for a rollback [V7-63].
@@ -269,7 +269,7 @@ bodies! {
         /// majority. Here *chosen* does not mean committed.
         pub is_chosen: bool,
         /// The sender's log shows that the commands up to this decree are readable, so they need not be
-        /// checked for fields that the application does not know [V7-53].
+        /// checked for fields that the application does not know [V7-85].
         pub readable_through: Decree,
         /// The last decree in the sender's log when the sender's process started.
         pub started_after: Decree,

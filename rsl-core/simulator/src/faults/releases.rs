@@ -146,7 +146,7 @@ impl World<'_> {
     }
 
     /// Checks that the version does not rise without an order where it needs one, nor while a founder has
-    /// never run the new build without `max_set_version` [V7-53].
+    /// never run the new build without `max_set_version` [V7-53] [V7-80].
     fn check_hold(&self) -> Check {
         let is_held = self.plan.service.holds_version
             && self.plan.full_founders().any(|node| !self.release.unheld.contains(&node));

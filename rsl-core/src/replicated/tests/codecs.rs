@@ -89,7 +89,7 @@ fn assert_forwards_checks<C: Codec>(tag: u8, wrap: fn(Price) -> C) {
     assert!(error.to_string().contains("euros"), "{error}");
 }
 
-/// [V7-53] [V7-60]
+/// [V7-84] [V7-86] [V7-60]
 #[test]
 fn an_option_and_both_sides_of_a_result_forward_all_checks() {
     assert_forwards_checks(1, Some);

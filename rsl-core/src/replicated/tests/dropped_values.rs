@@ -1,4 +1,4 @@
-//! Upgrades after which a command in the log has a value without a field [V7-53].
+//! Upgrades after which a command in the log has a value without a field [V7-86].
 
 use serde::{Deserialize, Serialize};
 
@@ -130,6 +130,7 @@ impl Service {
     }
 }
 
+/// [V7-86]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_build_that_declares_a_new_digest_stops_at_a_value_unless_it_lists_it() {
     let service = Service::with_payments(false).await;
@@ -145,6 +146,7 @@ async fn a_build_that_declares_a_new_digest_stops_at_a_value_unless_it_lists_it(
     assert_eq!(service.amounts::<DeclaresAndLists>().await, [900, 50]);
 }
 
+/// [V7-87]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_digest_names_the_dropped_value_and_does_not_offer_the_declaration() {
     let service = Service::with_payments(false).await;
@@ -158,6 +160,7 @@ async fn a_wrong_digest_names_the_dropped_value_and_does_not_offer_the_declarati
     member.shutdown().await;
 }
 
+/// [V7-88]
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_does_not_drop_the_value_for_which_a_checkpoint_was_refused() {
     let service = Service::with_payments(true).await;

@@ -133,7 +133,7 @@ async fn a_dropped_value_is_not_taken_for_a_new_digest() {
     member.shutdown().await;
 }
 
-/// [V7-53]
+/// [V7-83]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreadable_command_is_named_with_its_field_and_its_cure() {
     let place = copy_of("json-state-2");

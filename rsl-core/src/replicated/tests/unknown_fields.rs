@@ -58,7 +58,7 @@ async fn start_count<C: Codec>(
     Replicated::start(settings, move || Count(0, has_digest, PhantomData)).await.unwrap()
 }
 
-/// [V7-53]
+/// [V7-85]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_disk_replays_commands_with_a_field_that_the_service_has_dropped() {
     for has_digest in [false, true] {
@@ -90,7 +90,7 @@ async fn a_new_disk_replays_commands_with_a_field_that_the_service_has_dropped()
     }
 }
 
-/// Nothing would show that its state differs [V7-53].
+/// Nothing would show that its state differs [V7-84].
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_digest_a_member_that_was_away_ends_at_a_new_field() {
     let (place, members, mut newer) = (Place::new(), members(3), Vec::new());

@@ -76,7 +76,7 @@ async fn the_version_rises_when_the_last_member_has_it_and_stays() {
     );
 }
 
-/// [V7-53]
+/// [V7-80] [V7-81] [V7-82]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_becomes_final_only_on_purpose() {
     let (place, members) = (Place::new(), members(3));

@@ -101,7 +101,7 @@ macro_rules! build {
 build!(first, 1, trace);
 build!(third, 3);
 
-/// [V7-53]
+/// [V7-86]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_field_is_dropped_in_two_upgrades_and_not_in_one() -> Result<(), Flaw> {
     let directory = tempfile::tempdir().unwrap();

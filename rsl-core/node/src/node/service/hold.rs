@@ -1,4 +1,4 @@
-//! Keeps the version of the set from rising until somebody wants that [V7-53].
+//! Keeps the version of the set from rising until somebody wants that [V7-80] [V7-81].
 //!
 //! Each member reports a maximum, and the primary raises the version no higher than the lowest. By default a
 //! member reports the present version of the set. An *order* to finish the upgrade can be given at any

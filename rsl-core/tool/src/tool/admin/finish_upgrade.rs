@@ -1,4 +1,4 @@
-//! `rsl finish-upgrade`: lets the version of a set rise to that of its members' builds [V7-53].
+//! `rsl finish-upgrade`: lets the version of a set rise to that of its members' builds [V7-81].
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -14,7 +14,7 @@
 //! 5. The primary's digest, if nobody opposes it, and the others have been awaited for long enough.
 //!
 //! A service without digests gets another record, `Kind::Readable`. It says up to which decree the commands
-//! are no longer checked for unknown fields [V7-53].
+//! are no longer checked for unknown fields [V7-85].
 
 use std::collections::BTreeSet;
 
