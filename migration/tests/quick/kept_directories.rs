@@ -247,7 +247,7 @@ fn a_directory_with_wanted_members_opens() {
     assert_eq!((votes("members"), votes("wanted")), (Some(false), Some(true)), "{listed}");
 }
 
-/// A cancellation removes the member that the wish has added [V7-56].
+/// A cancellation removes the member that the wish has added [V7-56] [V7-91].
 #[test]
 fn a_directory_whose_wish_has_added_a_member_opens() {
     let base = tempfile::tempdir().unwrap();

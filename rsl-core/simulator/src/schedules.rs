@@ -399,7 +399,7 @@ fn a_voter_joins_a_set_without_a_checkpoint_during_an_upgrade() {
 }
 
 /// One of two voters has lost its log, and starts with the first list. The set has changed its members, and
-/// has no checkpoint from which that voter could join.
+/// has no checkpoint from which that voter could join [V7-104].
 #[test]
 fn a_member_with_an_empty_log_gets_a_first_checkpoint() {
     let plan = pinned(9_700_273, Profile::Swarm);

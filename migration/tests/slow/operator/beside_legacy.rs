@@ -20,7 +20,7 @@ fn mixed_set() -> (Set, Host) {
     (set, old)
 }
 
-/// [V7-56]
+/// [V7-101]
 #[test]
 fn no_command_puts_an_ipv6_address_beside_a_legacy_member() {
     let (set, mut old) = mixed_set();
@@ -73,7 +73,7 @@ fn the_advice_fits_a_set_with_a_legacy_member() {
     assert_has(&said, "run this command again");
 }
 
-/// [V7-56]
+/// [V7-100]
 #[test]
 fn a_member_that_has_missed_a_change_catches_up_before_it_goes_back() {
     let mut plan = Plan::new(3, &["--admin=socket"]);

@@ -84,7 +84,7 @@ fn a_member_is_demoted_and_another_one_moves() {
     set.logs(&["administration refused", "asks to demote", "no majority"]);
 }
 
-/// The change makes the primary wait for a member that is down [V7-56].
+/// The change makes the primary wait for a member that is down [V7-56] [V7-100].
 #[test]
 fn an_unfinished_change_closes_the_way_back_until_it_is_cancelled_and_saved() {
     let mut set = Plan::new(3, &["--admin", "socket"]).start(&ours());
@@ -223,7 +223,7 @@ fn a_cleaned_machine_of_another_set_is_added() {
     rsl(&["member", "add", text(&set.dir(0)), &cleaned, "--timeout", "1m"]).unwrap();
 }
 
-/// A member whose log fills faster than it saves is always saving [V7-56].
+/// A member whose log fills faster than it saves is always saving [V7-93].
 #[test]
 fn a_routine_save_delays_no_promotion() {
     let mut set = Plan::new(2, &["--admin", "socket", "--electionDelaySec", "30"]).start(&ours());
@@ -246,7 +246,7 @@ fn a_routine_save_delays_no_promotion() {
     });
 }
 
-/// Each attempt of the leaving primary gives the standby a vote, and takes it back [V7-56].
+/// Each attempt of the leaving primary gives the standby a vote, and takes it back [V7-96].
 #[test]
 fn a_promotion_does_not_succeed_on_an_early_vote() {
     let mut set = Plan::new(2, &["--admin", "socket"]).start(&ours());
@@ -267,7 +267,7 @@ fn a_promotion_does_not_succeed_on_an_early_vote() {
     member("promote", &standby.id, "1m").unwrap();
 }
 
-/// A member that saves starts no election [V7-56].
+/// A member that saves starts no election [V7-100].
 #[test]
 fn the_checkpoint_after_a_change_waits_for_a_primary() {
     let mut set = Plan::new(2, &["--admin", "socket"]).start(&ours());
@@ -380,6 +380,7 @@ fn a_primary_that_legacy_members_have_left_ends_no_transfer() {
     assert_has(&result.unwrap_err(), "no majority follows it");
 }
 
+/// [V7-103]
 #[test]
 fn a_legacy_member_that_is_down_is_remembered_across_a_restart() {
     let mut plan = Plan::new(3, &[]);
@@ -402,7 +403,7 @@ fn a_legacy_member_that_is_down_is_remembered_across_a_restart() {
     assert_has(&refusal, "member 103 runs the legacy library");
 }
 
-/// [V7-56]
+/// [V7-98]
 #[test]
 fn a_member_that_was_never_heard_may_be_a_legacy_member() {
     let mut plan = Plan::new(3, &["--admin", "socket"]);
@@ -428,7 +429,7 @@ fn a_member_that_was_never_heard_may_be_a_legacy_member() {
     add().unwrap();
 }
 
-/// [V7-56]
+/// [V7-93]
 #[test]
 fn a_change_waits_for_a_new_member_that_is_starting() {
     let (set, port) = (Set::with(1, &["--admin", "socket"]), ports::lease(2).unwrap());
@@ -472,7 +473,7 @@ fn the_host_name_of_a_new_member_leaves_room_for_the_mark_of_a_non_voter() {
     }
 }
 
-/// [V7-56]
+/// [V7-94]
 #[test]
 fn a_primary_does_not_leave_the_set_to_a_member_that_hangs() {
     let mut set = Set::with(2, &["--admin", "socket"]);
@@ -503,7 +504,7 @@ fn a_forced_change_does_not_release_the_former_members() {
     }
 }
 
-/// [V7-56]
+/// [V7-94]
 #[test]
 fn a_primary_leaves_only_when_another_voter_has_taken_over() {
     let mut set = Set::with(3, &["--admin", "socket"]);
@@ -545,7 +546,7 @@ fn a_command_succeeds_although_its_change_removes_the_member_that_it_asks() {
     });
 }
 
-/// The members of an idle set answer heartbeats without using their disks [V7-56].
+/// The members of an idle set answer heartbeats without using their disks [V7-97].
 #[test]
 #[cfg(target_os = "linux")]
 fn a_member_of_an_idle_set_counts_only_if_it_can_write() {

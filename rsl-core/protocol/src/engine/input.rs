@@ -231,7 +231,7 @@ pub enum Event {
     /// The free space on the disk, in bytes [V7-64].
     FreeSpace(u64),
     /// Makes a primary propose another vote, even an empty one. The acknowledgements show which members can
-    /// write their logs [V7-56].
+    /// write their logs [V7-97].
     NeedsVote,
 }
 

@@ -129,7 +129,7 @@ bodies! {
     }
 
     /// What the members tell each other several times a second while an operator wants to change the
-    /// members [V7-56].
+    /// members [V7-90].
     #[non_exhaustive]
     pub struct MemberNote {
         /// The number of the sender's configuration. The other fields refer to that configuration.

@@ -1,4 +1,4 @@
-//! A primary is to leave, and its successors decline, are busy, or are far away [V7-56] [V7-57].
+//! A primary is to leave, and its successors decline, are busy, or are far away [V7-94] [V7-57].
 
 use std::time::Duration;
 

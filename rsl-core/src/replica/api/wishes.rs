@@ -1,5 +1,5 @@
 //! Submits a request for a membership change (a `Wish`). This module queries the status of the new members,
-//! and the node validates the request against their replies [V7-56].
+//! and the node validates the request against their replies [V7-92] [V7-101].
 
 use super::changes::Replies;
 use super::handle::Replica;

@@ -25,7 +25,7 @@ async fn three_with_one_dead(directory: &Place, all: &[Member]) -> Vec<Replicate
     set
 }
 
-/// The silent member has announced before that it knows non-voting members [V7-56].
+/// The silent member has announced before that it knows non-voting members [V7-98] [V7-103].
 #[tokio::test(flavor = "multi_thread")]
 async fn silence_does_not_mean_a_legacy_member() {
     let (directory, all) = (Place::new(), members(5));
@@ -37,7 +37,7 @@ async fn silence_does_not_mean_a_legacy_member() {
     set.iter().chain(&joiners).for_each(|member| member.replica().unload());
 }
 
-/// [V7-56]
+/// [V7-93]
 #[tokio::test(flavor = "multi_thread")]
 async fn one_call_replaces_all_members_and_the_set_continues_without_its_caller() {
     let (directory, all) = (Place::new(), members(6));
@@ -71,7 +71,7 @@ async fn a_call_ends_when_its_member_stays_silent() {
     first.replica().unload();
 }
 
-/// [V7-56]
+/// [V7-91]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancellation_ends_the_call_that_waits() {
     let (directory, all) = (Place::new(), members(2));
@@ -99,7 +99,7 @@ async fn a_cancellation_ends_the_call_that_waits() {
     first.replica().unload();
 }
 
-/// The set would give up its only data [V7-56].
+/// The set would give up its only data [V7-92].
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_machine_does_not_take_the_id_of_a_voter() {
     let (directory, other, all) = (Place::new(), Place::new(), members(2));

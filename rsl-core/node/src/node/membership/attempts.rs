@@ -1,4 +1,4 @@
-//! Tracks the handovers that a primary tries when a membership change removes or demotes it [V7-56].
+//! Tracks the handovers that a primary tries when a membership change removes or demotes it [V7-94].
 //!
 //! Such a primary must first make another member the primary. If that successor does not take over, the
 //! primary pauses and tries the next one. This record is kept across elections, because an attempt can itself

@@ -1,5 +1,5 @@
 //! Computes the member list that results from an edit. The `rsl` tool, the APIs of all languages, and forced
-//! membership changes all use this code [V7-56].
+//! membership changes all use this code [V7-90] [V7-91].
 //!
 //! A change of the members may take several steps, and the configurations in between record its target list,
 //! `wanted`. An edit applies to that target, so it can amend or cancel an unfinished change. During a change,

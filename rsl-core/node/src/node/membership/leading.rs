@@ -1,6 +1,6 @@
 //! The primary's side of a stepwise membership change. The primary tells the requesting member whether that
 //! member knows the newest configuration, commits that member's proposed list, and carries out the
-//! steps [V7-56].
+//! steps [V7-90] [V7-93].
 //!
 //! - A *wish* is an operator's request to change the members. Any member may take it from its caller.
 //! - The *target list*, `wanted` in the code, has the members that the set has when the wish is fulfilled.

@@ -1,4 +1,4 @@
-//! The `MemberNote` messages (notes) that the members exchange during a membership change [V7-56].
+//! The `MemberNote` messages (notes) that the members exchange during a membership change [V7-90].
 //!
 //! Each note has a sequence number, its *round*, and echoes the last round that its sender has received from
 //! each member. From the echo, a member can tell that a note was written after one of its own notes, without

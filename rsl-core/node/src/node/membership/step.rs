@@ -1,5 +1,5 @@
 //! Chooses the next safe step of a membership change, from the current members towards the target
-//! members [V7-56].
+//! members [V7-93].
 //!
 //! For example, to replace the primary A of the set A, B, C by D: D joins without a vote and catches up, A
 //! hands over to B, and B promotes D and removes A in one step. The last step is left to a primary that

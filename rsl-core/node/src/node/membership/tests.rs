@@ -1,4 +1,4 @@
-//! The judge and the steps [V7-56].
+//! The judge and the steps [V7-90] [V7-93].
 
 use std::sync::Arc;
 
@@ -113,6 +113,7 @@ fn refusal(present: &str, edit: &Edit) -> String {
     lists(present).judge(edit).unwrap_err().into()
 }
 
+/// [V7-93]
 #[test]
 fn a_dead_machine_is_replaced_without_a_fourth_voter() {
     assert_eq!(step("1 2 3", "1 2 4", ["3", "", "", ""]), change("1 2 3 4n"));
@@ -129,7 +130,7 @@ fn a_primary_that_leaves_hands_over_to_a_voter_that_stays() {
     assert_eq!(step("1 2 3", "1 2", ["", "1 2 3", "", ""]), change("1 2"));
 }
 
-/// The writes would be slowed until the voter has applied its backlog [V7-56].
+/// The writes would be slowed until the voter has applied its backlog [V7-95].
 #[test]
 fn a_ready_newcomer_is_a_better_successor_than_a_voter_that_lags() {
     let present = "1 2 3 + 4n 5n > 2 4 5";
@@ -138,6 +139,7 @@ fn a_ready_newcomer_is_a_better_successor_than_a_voter_that_lags() {
     assert_eq!(step(present, "2 4 5", ["", "2", "", "4 5"]), Step::HandOver(node("2").id));
 }
 
+/// [V7-94]
 #[test]
 fn only_force_or_a_legacy_successor_skips_the_handover() {
     assert_eq!(step("1 2 3", "2 3", ["", "", "2 3", ""]), change("2 3"));
@@ -146,6 +148,7 @@ fn only_force_or_a_legacy_successor_skips_the_handover() {
     assert_eq!(step("1 2 3", "2 3", ["", "", "", "3 2"]), Step::HandOver(node("3").id));
 }
 
+/// [V7-94] [V7-96]
 #[test]
 fn a_new_voter_takes_over_before_the_old_ones_leave() {
     assert_eq!(step("1 2 3 + 4n 5n 6n > 4 5 6", "4 5 6", [""; 4]), change("1 2 3 4 5n 6n"));
@@ -156,6 +159,7 @@ fn a_new_voter_takes_over_before_the_old_ones_leave() {
     assert_eq!(at_4("5 6"), Step::Wait(Obstacle::CatchUp(ids("5 6"))));
 }
 
+/// [V7-96]
 #[test]
 fn a_failed_handover_takes_the_early_vote_back() {
     let pausing = |present| step_with(present, "3 4 5", ["", "", "", "3 4"], |facts| facts.is_pausing = true);
@@ -164,6 +168,7 @@ fn a_failed_handover_takes_the_early_vote_back() {
     assert_eq!(step("1 2 3 + 4n 5n > 3 4 5", "3 4 5", ["", "", "", "3 4"]), change("1 2 3 4n 5"));
 }
 
+/// [V7-95]
 #[test]
 fn primaries_that_know_of_no_failure_try_different_successors() {
     let joined = "1 2 3 + 4n 5n 6n > 4 5 6";
@@ -173,6 +178,7 @@ fn primaries_that_know_of_no_failure_try_different_successors() {
     assert_eq!([8, u64::MAX].map(by_lot), ["2", "3"].map(|word| Step::HandOver(node(word).id)));
 }
 
+/// [V7-96]
 #[test]
 fn a_new_primary_delays_only_an_early_vote() {
     let as_new = |present, wanted| step_with(present, wanted, [""; 4], |facts| facts.is_new = true);
@@ -202,7 +208,7 @@ fn review_of_newcomer(
     change.review_newcomers(state, vec![(newcomer.id, Some((status, announcement)))], |_, _| Vec::new())
 }
 
-/// [V7-56]
+/// [V7-102]
 #[test]
 fn a_newcomer_is_refused_if_its_features_show_a_release_that_is_too_old() {
     let state = NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default());
@@ -269,6 +275,7 @@ fn non_voting_members_leave_a_legacy_member_one_at_a_time() {
     }
 }
 
+/// [V7-97] [V7-99]
 #[test]
 fn no_step_costs_the_working_majority() {
     assert_eq!(step("1 2 3", "1 3", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("3"))));
@@ -278,12 +285,14 @@ fn no_step_costs_the_working_majority() {
     }
 }
 
+/// [V7-99]
 #[test]
 fn beside_a_legacy_member_the_old_one_leaves_when_the_new_one_follows() {
     assert_eq!(step("1 2 3 4", "1 2 4", ["4", "", "3", ""]), Step::Wait(Obstacle::CatchUp(ids("4"))));
     assert_eq!(step("1 2 3 4", "1 2 4", ["", "", "3", ""]), change("1 2 4"));
 }
 
+/// [V7-98]
 #[test]
 fn beside_an_unheard_member_at_most_one_new_voter_catches_up() {
     // Whether the step waits in a set that has had no legacy members, and in one that has.
@@ -301,6 +310,7 @@ fn beside_an_unheard_member_at_most_one_new_voter_catches_up() {
     }
 }
 
+/// [V7-93] [V7-97]
 #[test]
 fn a_move_comes_first() {
     assert_eq!(step("1 2 3 + 4n > 1 2 4", "1 2 4m", ["3 4", "4", "", ""]), change("1 2 3 4mn"));
@@ -339,6 +349,7 @@ fn a_primary_moves_only_if_the_others_are_a_majority() {
     assert_eq!(step("1 2 3m", "1m 2 3m", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("1 3"))));
 }
 
+/// [V7-90]
 #[test]
 fn a_note_from_before_a_move_shows_no_connection() {
     let configuration =
@@ -361,7 +372,7 @@ fn a_note_from_before_a_move_shows_no_connection() {
 }
 
 /// Member 2 has missed that member 4 was added. It must not answer that the set already has the wanted
-/// members.
+/// members [V7-90].
 #[test]
 fn a_member_judges_a_change_only_after_the_primary_has_confirmed_its_view() {
     let wish = Wish {
@@ -431,6 +442,7 @@ fn an_existing_member_is_not_added() {
     ));
 }
 
+/// [V7-91]
 #[test]
 fn a_cancellation_returns_to_the_members_from_before_the_wish() {
     let unfinished = lists("1 2 3 9n + 4n > 1 4 9");

@@ -1,5 +1,5 @@
 //! Handles a requested membership change (a `Wish`) at the member that received the call. That member checks
-//! the request against the newest configuration, offers it to the primary, and watches its progress [V7-56].
+//! the request against the newest configuration, offers it to the primary, and watches its progress [V7-90].
 //!
 //! The request is an `Edit`, such as adding one member. `lists.present` has the current members, and
 //! `lists.wanted` the target list: the members after the change that is under way. The *offer* is the target

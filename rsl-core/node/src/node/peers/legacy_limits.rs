@@ -157,7 +157,7 @@ impl Usage<'_> {
     }
 
     /// The conflict for which a change is refused, if any. `lacks` tells whether a member is known to lack a
-    /// feature. Some conflicts are tolerated, so that a set can be repaired one member at a time [V7-56].
+    /// feature. Some conflicts are tolerated, so that a set can be repaired one member at a time [V7-101].
     pub(crate) fn refusal(
         self,
         Transition { present, during_change, wanted }: Transition<'_>,
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!([LEGACY_FEATURES, 0x1F9, 0x739].map(hindering), [6, 2, 0]);
     }
 
-    /// [V7-56]
+    /// [V7-101]
     #[test]
     fn a_change_that_strands_a_member_is_refused() {
         let usage = Usage { ipv6_names: &[b"six".to_vec()], ..Usage::default() };
@@ -336,7 +336,7 @@ mod tests {
         assert_eq!(refusal(Usage { compresses: true, ..usage }, "a > a B"), Some(Obstacle::Compression));
     }
 
-    /// [V7-56]
+    /// [V7-101]
     #[test]
     fn obstacles_can_be_removed_one_at_a_time() {
         for change in [

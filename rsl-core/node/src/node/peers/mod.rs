@@ -18,7 +18,7 @@ use crate::types::MemberId;
 use crate::wire::{Announcement, Release};
 
 /// Whether these announced features show a release of this library that may not share a set with this one.
-/// The oldest that may is 2.0.0, but 1.3.0 to 1.5.0 announce the same bits, so they go unnoticed [V7-56].
+/// The oldest that may is 2.0.0, but 1.3.0 to 1.5.0 announce the same bits, so they go unnoticed [V7-102].
 pub(crate) const fn is_too_old(features: u64) -> bool {
     features != legacy_limits::LEGACY_FEATURES && features & Announcement::REQUEST_HASHES == 0
 }

@@ -261,7 +261,7 @@ impl IdentityState {
     }
 
     /// Returns the features that `member` last announced. They are persisted, so they stay known while the
-    /// member is down, and after this replica restarts [V7-56].
+    /// member is down, and after this replica restarts [V7-103].
     pub(crate) fn features_of(&self, member: MemberId) -> Option<u64> {
         if member == self.record.identity.member {
             return Some(self.machine.announcement().features);

@@ -52,7 +52,7 @@ pub struct Past {
     /// legacy library cannot run on such a directory [V7-48].
     pub highest_ballot: Option<u32>,
     /// The feature bits that each other member announced last. [`features_of`](Self::features_of) looks a
-    /// member up [V7-56].
+    /// member up [V7-103].
     pub releases: Vec<u32>,
     /// Pairs of a decree and the hash of the committed history up to that decree, in ascending order. Hashing
     /// starts at the first listed decree [V7-47].
@@ -324,7 +324,7 @@ mod tests {
         assert_eq!((past.voted_in, past.list.len()), (1, 0));
     }
 
-    /// [V7-56]
+    /// [V7-103]
     #[test]
     fn a_second_byte_of_features_follows_the_entries_that_earlier_releases_read() {
         let [new, old, unheard] = [1, 2, 3].map(MemberId::from_number);

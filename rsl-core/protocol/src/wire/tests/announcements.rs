@@ -134,7 +134,7 @@ fn the_features_name_the_release() {
     assert_eq!(Release::Numbered(3, 2).bits(), 0x2_0600);
 }
 
-/// [V7-56]
+/// [V7-103]
 #[test]
 fn a_directory_remembers_the_major_number() {
     let member = MemberId::from_number(1);

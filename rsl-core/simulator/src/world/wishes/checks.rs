@@ -1,5 +1,5 @@
 //! Checks the steps that a set takes for an operator's request to change the members (a *wish*), and the
-//! answers that the operator gets [V7-56].
+//! answers that the operator gets [V7-90] [V7-93].
 //!
 //! A wish may need several configurations. Meanwhile, each of them records the *wanted* members, and which
 //! members and votes the wish has added so far. A call succeeds as soon as its result is recorded so.
@@ -141,7 +141,7 @@ mod tests {
     use crate::world::Phase;
 
     /// Runs until the set has committed other members after a slip, and lets a call claim them, and then a
-    /// member that the set has never had [V7-56].
+    /// member that the set has never had [V7-90].
     #[test]
     fn a_false_success_is_found_after_a_slip() {
         for seed in 0..100 {
