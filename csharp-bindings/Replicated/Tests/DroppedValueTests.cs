@@ -1,4 +1,4 @@
-// Upgrades after which a command in the log, or a stored answer, has a value without a field [V7-86] [V7-89].
+// Upgrades after which a command in the log, or a stored answer, has a value without a field [V7-86].
 
 using System.Text.Json;
 using System.Text.Json.Serialization;
@@ -93,7 +93,7 @@ static class DroppedValueTests
         }
     }
 
-    /// <summary>[V7-89]</summary>
+    /// <summary>[V7-86]</summary>
     [Test]
     static async Task AStoredAnswerMayLoseAFieldThatIsListed()
     {

@@ -387,7 +387,7 @@ mod tests {
         }
     }
 
-    /// The writer has a `Vec`, or a map with other keys [V7-84].
+    /// The writer has a `Vec`, or a map with other keys [V7-89].
     #[test]
     fn items_that_a_set_or_a_map_merges_are_dropped() {
         #[derive(Serialize, Deserialize)]

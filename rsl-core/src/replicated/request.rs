@@ -24,7 +24,7 @@ pub(super) fn decode<C: Codec>(command: &[u8]) -> C {
     C::decode(command).unwrap_or_else(|error| unreadable(&C::locate_error(command, error)))
 }
 
-/// Like `decode`, but also panics if decoding has dropped a field or an item of the command [V7-84].
+/// Like `decode`, but also panics if decoding has dropped a field or an item of the command [V7-84] [V7-89].
 pub(super) fn decode_whole<C: Codec>(bytes: &[u8]) -> C {
     let (command, is_whole) =
         C::decode_watched(bytes).unwrap_or_else(|error| unreadable(&C::locate_error(bytes, error)));

@@ -1,4 +1,4 @@
-// Takes the values that [RemovedFields] lists out of a command or an answer in JSON [V7-86] [V7-89].
+// Takes the values that [RemovedFields] lists out of a command or an answer in JSON [V7-86].
 
 using System.Buffers;
 using System.Collections.Concurrent;

@@ -1,5 +1,5 @@
 //! Notices whether a command's decoding was *plain*: the type has asked for each value as a certain kind of
-//! value, and has read no map, and no list but into a `Vec` [V7-84].
+//! value, and has read no map, and no list but into a `Vec` [V7-84] [V7-89].
 //!
 //! A plain decoding has dropped no field. `serde` skips an unknown field by ignoring its value, and takes any
 //! value into the buffer of `tag`, `untagged` and `flatten`. A set or a map may merge items. What a type's
