@@ -89,8 +89,8 @@ impl Attempts {
     }
 
     pub(super) fn check_invariants(&self, own: MemberId) {
-        assert!(self.pause <= MAX_PAUSE, "the pause between two handovers is capped [V7-56]");
+        assert!(self.pause <= MAX_PAUSE, "the pause between two handovers is capped [V7-94]");
         let is_to_other = self.running.is_none_or(|attempt| attempt.successor != own);
-        assert!(is_to_other, "a leaving primary hands over to another member [V7-56]");
+        assert!(is_to_other, "a leaving primary hands over to another member [V7-94]");
     }
 }

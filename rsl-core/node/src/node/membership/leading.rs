@@ -342,7 +342,7 @@ impl Leading {
     pub(super) fn check_invariants(&self, cx: &Context) {
         if let Some(check) = &self.leadership_check {
             let is_of_term = self.serving.is_some_and(|(term, _)| term == check.term);
-            assert!(is_of_term, "a confirmation rests on a majority of its own term [V7-56]");
+            assert!(is_of_term, "a confirmation rests on a majority of its own term [V7-90]");
         }
         self.attempts.check_invariants(cx.settings.engine.member);
     }

@@ -417,9 +417,9 @@ impl Wishes {
 
     pub(super) fn check_invariants(&self, cx: &Context) {
         let is_current = !cx.has_members() || self.lists.number == cx.configuration_number();
-        assert!(is_current, "an edit applies to the newest configuration [V7-56]");
+        assert!(is_current, "an edit applies to the newest configuration [V7-90]");
         assert!(self.open.is_empty() || self.poll_at.is_some(), "a waiting caller is served by polls");
-        assert!(cx.are_members(&self.unconfigured), "only a member needs a checkpoint to join [V7-56]");
+        assert!(cx.are_members(&self.unconfigured), "only a member needs a checkpoint to join [V7-104]");
         for wish in &self.open {
             wish.check_invariants();
         }

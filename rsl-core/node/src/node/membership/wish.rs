@@ -229,7 +229,7 @@ impl OpenWish {
 
     pub(super) fn check_invariants(&self) {
         let is_applied = self.goal.is_some() || self.is_recorded;
-        assert!(!is_applied || self.unconfirmed.is_none(), "an edit waits for a confirmation [V7-56]");
+        assert!(!is_applied || self.unconfirmed.is_none(), "an edit waits for a confirmation [V7-90]");
     }
 }
 
