@@ -21,8 +21,6 @@ const PORT: u16 = 23_600;
 const LEASE: Duration = Duration::from_millis(500);
 /// The commands in one call of `write_many`.
 const MANY: usize = 64;
-/// How long the set remembers a key. No key expires during a measurement of the usual length.
-const RETENTION: Duration = Duration::from_secs(5);
 
 /// It protects nothing but a benchmark on loopback.
 const SECRET: &str = "x3Jq8mVt1ZcR7hLw0BnK5sYd2GfA9uEo4PiT6vCbMrQ=";
@@ -147,6 +145,7 @@ struct Client<A: Measured> {
     counter: Replicated<A>,
     who: Library,
     size: usize,
+    retention: Duration,
     /// The commands of a call.
     many: usize,
 }
@@ -163,7 +162,7 @@ impl<A: Measured> Caller for Client<A> {
             Library::RslKeyed => {
                 let key = number.to_le_bytes();
                 let request = payload(number, self.size);
-                counter.write_idempotent(key, request, RETENTION, &command(), STUCK).await
+                counter.write_idempotent(key, request, self.retention, &command(), STUCK).await
             }
             Library::RslForwarded => counter.write_anywhere(&command(), STUCK).await,
             Library::RslMany => {
@@ -197,6 +196,12 @@ fn run_with<A: Measured>(who: Library, id: u64, sets: u16, dir: &Path) -> Result
     Ok(())
 }
 
+/// The load in the steady state of the keys. They begin to expire before the clock starts, and each key in the
+/// table is replaced at least once while it runs.
+fn with_expiry(load: Load) -> Load {
+    Load { warm_up: load.warm_up + load.retention, duration: load.duration.max(load.retention), ..load }
+}
+
 /// Measures writes, or linearizable reads. An election meanwhile is an error.
 pub fn measure(who: Library, load: Load, dir: &Path) -> Result<Sample, Box<dyn Error>> {
     match who {
@@ -217,7 +222,9 @@ fn measure_with<A: Measured>(who: Library, load: Load, dir: &Path) -> Result<Sam
         lead(&counter, if who == Library::RslForwarded { 2 } else { 1 }).await?;
         let ballot = || counter.replica().status().map(|status| status.promised);
         let (first, many) = (ballot(), if who == Library::RslMany { MANY.min(load.inflight) } else { 1 });
-        let client = |_| Client { counter: counter.clone(), who, size: load.size, many };
+        let client =
+            |_| Client { counter: counter.clone(), who, size: load.size, retention: load.retention, many };
+        let load = if who == Library::RslKeyed { with_expiry(load) } else { load };
         let sample = tasks(Load { inflight: load.inflight / many.max(1), ..load }, client).await?;
         if ballot() != first {
             return Err("there was an election".into());

@@ -31,33 +31,39 @@ pub struct Sample {
     pub p999_us: u64,
 }
 
+impl Sample {
+    /// The sample of a measurement that has lasted `elapsed`, with the latency of each request.
+    pub fn of(latencies: impl Iterator<Item = Duration>, elapsed: Duration) -> Result<Sample, String> {
+        let mut recorder = Recorder::start()?;
+        latencies.for_each(|took| recorder.record(took));
+        Ok(recorder.sample(elapsed))
+    }
+}
+
 /// Records latencies in a histogram.
-pub struct Recorder {
+struct Recorder {
     histogram: Histogram<u64>,
     begin: Instant,
 }
 
 impl Recorder {
-    pub fn start() -> Result<Recorder, String> {
+    fn start() -> Result<Recorder, String> {
         // Up to one hour, in microseconds.
         let histogram = Histogram::new_with_bounds(1, 3_600_000_000, 3).map_err(|error| error.to_string())?;
         Ok(Recorder { histogram, begin: Instant::now() })
     }
 
-    pub fn record(&mut self, took: Duration) {
+    fn record(&mut self, took: Duration) {
         self.histogram.saturating_record(took.as_micros() as u64);
     }
 
-    /// Stops the clock, then records latencies that were collected earlier.
-    pub fn finish_with(&mut self, took: impl Iterator<Item = Duration>) -> Sample {
-        let elapsed = self.begin.elapsed().as_secs_f64();
-        took.for_each(|took| self.record(took));
-        Sample { ops_per_s: self.histogram.len() as f64 / elapsed, ..self.finish() }
+    fn finish(&self) -> Sample {
+        self.sample(self.begin.elapsed())
     }
 
-    pub fn finish(&self) -> Sample {
+    fn sample(&self, elapsed: Duration) -> Sample {
         Sample {
-            ops_per_s: self.histogram.len() as f64 / self.begin.elapsed().as_secs_f64(),
+            ops_per_s: self.histogram.len() as f64 / elapsed.as_secs_f64(),
             p50_us: self.histogram.value_at_quantile(0.5),
             p99_us: self.histogram.value_at_quantile(0.99),
             p999_us: self.histogram.value_at_quantile(0.999),

@@ -18,9 +18,11 @@
 //! | `omnipaxos`, 0.2 | one thread | the same | entries and rounds on a majority, one fdatasync per turn |
 //! | `raft-async`, `omnipaxos-async` | tasks that await each write | the same | like `raft` and `omnipaxos` |
 //! | `openraft`, 0.10 | tasks | the same | entries and votes on a majority, one fdatasync for all appends that wait |
+//! | `libraft`, 0.15 | callbacks on the leader's loop | the same | entries on a majority, one synchronous write for all appends that wait |
+//! | `etcd` | tasks in a fourth process, over gRPC | the same | entries on a majority, and later its database |
 //! | `ideal` | tasks | the same, with no protocol | requests on a majority, one fdatasync for all clients |
 //!
-//! All but `rsl-v6` write their logs over zeroes.
+//! All but `rsl-v6`, libraft and etcd write their logs over zeroes. The last two reserve the room for theirs.
 //!
 //! The following measure linearizable reads at the leader, which persist nothing. Each read in
 //! flight is a task that awaits the value.
@@ -41,14 +43,17 @@ mod delay;
 mod etcd;
 mod http;
 mod ideal;
+mod libraft_peer;
 mod mesh;
 mod omnipaxos_peer;
 mod openraft_peer;
 mod pauses;
 mod picture;
+mod programs;
 mod raft_peer;
 mod ratio;
 mod report;
+mod rounds;
 mod rsl_peer;
 mod setting;
 mod summary;
@@ -100,9 +105,22 @@ struct Args {
     /// alike.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// The summary adds rounds to a row until its ratio is known within 10 %, up to this many.
-    #[arg(long, default_value_t = 30, requires = "summary")]
+    /// The summary adds rounds to a row until the intervals of its ratios are within this many percent.
+    #[arg(long, default_value_t = 10, requires = "summary", value_name = "PERCENT")]
+    within: u32,
+    /// The summary gives a ratio no more rounds than this.
+    #[arg(long, default_value_t = 100, requires = "summary")]
     most_rounds: u32,
+    /// The summary adds no round after this many minutes. It always completes the first `--rounds`.
+    #[arg(long, requires = "summary")]
+    minutes: Option<f64>,
+    /// The summary measures only rsl, in this build and in that of `--beside`.
+    #[arg(long, requires_all = ["summary", "beside"])]
+    no_peers: bool,
+    /// Seconds for which the set remembers a key of `rsl-keyed`. Its warm-up is longer by that time, and its
+    /// measurement lasts at least that long. With fewer than 64 writes in flight, it is 1 s.
+    #[arg(long, default_value = "2", value_parser = seconds)]
+    retention: Duration,
     /// What is measured. Writes are compared with the first that writes, reads with the first that reads.
     #[arg(long, value_delimiter = ',', default_values_t = Library::value_variants().to_vec())]
     who: Vec<Library>,
@@ -130,12 +148,14 @@ struct Args {
     /// Draw the summary into this file.
     #[arg(long, requires = "summary")]
     svg: Option<PathBuf>,
-    /// The program of etcd, for the summary.
+    /// The program of etcd.
     #[arg(long, default_value = "etcd")]
     etcd: PathBuf,
     /// The program of the example http-store, optimised, for the summary.
     #[arg(long, default_value = "rsl-core/examples/http-store/target/release/http-store")]
     http_store: PathBuf,
+    #[arg(skip)]
+    programs: programs::Programs,
 }
 
 fn seconds(text: &str) -> Result<Duration, Box<dyn Error + Send + Sync>> {
@@ -151,6 +171,8 @@ struct Load {
     size: usize,
     warm_up: Duration,
     duration: Duration,
+    /// How long the set remembers a key.
+    retention: Duration,
 }
 
 /// A node in a process of its own, as `Mesh::found` starts it.
@@ -194,6 +216,8 @@ enum Library {
     OmnipaxosAsync,
     Openraft,
     OpenraftReads,
+    Libraft,
+    Etcd,
     Ideal,
 }
 
@@ -259,23 +283,41 @@ impl Args {
     fn loads(&self) -> Vec<Load> {
         let is_default = self.inflight.is_empty() && self.rate.is_empty();
         let windows = if is_default { &[1, 16, 64, 256, 1024, 4096] } else { &self.inflight[..] };
-        let (warm_up, duration) = (self.warm_up, self.seconds);
         let of_size = |&size| {
-            let closed = windows.iter().map(|&inflight| (inflight, None));
-            let open = self.rate.iter().map(|&rate| (0, Some(rate)));
-            closed.chain(open).map(move |(inflight, rate)| Load { inflight, rate, size, warm_up, duration })
+            let closed = windows.iter().map(move |&inflight| self.load(inflight, size));
+            let open = self.rate.iter().map(move |&rate| Load { rate: Some(rate), ..self.load(0, size) });
+            closed.chain(open)
         };
         self.size.iter().flat_map(of_size).collect()
+    }
+
+    /// A closed loop.
+    fn load(&self, inflight: usize, size: usize) -> Load {
+        // The library keeps no key for a shorter time. A few writers would need minutes to fill a table that
+        // exceeds the processor's caches, and they wait for the disk anyway.
+        let shortest = Duration::from_secs(1);
+        let retention = if inflight < 64 { shortest } else { self.retention.max(shortest) };
+        Load { inflight, rate: None, size, warm_up: self.warm_up, duration: self.seconds, retention }
     }
 }
 
 fn run(args: &Args) -> Result<comfy_table::Table, Box<dyn Error>> {
     let mut contestants = Vec::new();
     for &who in &args.who {
+        if !args.setting.admits(who) {
+            eprintln!("peers: {who} is SKIPPED, because the setting would have no effect on it");
+            continue;
+        }
+        if !args.is_installed(who) {
+            continue;
+        }
         contestants.push((who, Build::Own));
         if args.beside.is_some() && who.to_string().starts_with("rsl") {
             contestants.push((who, Build::Beside));
         }
+    }
+    if contestants.is_empty() {
+        return Err("nobody is left to measure".into());
     }
     let of_load =
         |load| contestants.iter().map(move |&(who, build)| Row { load, who, build, samples: Vec::new() });

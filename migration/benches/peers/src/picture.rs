@@ -1,6 +1,7 @@
 //! The summary as bars in SVG. Each group has its own scale, which begins at zero.
 
-use crate::summary::{Figure, Values, number};
+use crate::rounds::Values;
+use crate::summary::{Figure, number};
 
 /// Titles, with the column of each.
 const PANELS: [(&str, usize); 3] = [

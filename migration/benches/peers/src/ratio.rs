@@ -4,8 +4,10 @@ use std::fmt::{self, Display, Formatter};
 
 /// Student's t for a two-sided confidence of 95 %, from one degree of freedom on. The last stands for all
 /// further ones.
-const STUDENT: [f64; 14] =
-    [12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23, 2.20, 2.18, 2.16, 2.14];
+const STUDENT: [f64; 30] = [
+    12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23, 2.20, 2.18, 2.16, 2.14, 2.13, 2.12, 2.11,
+    2.10, 2.09, 2.09, 2.08, 2.07, 2.07, 2.06, 2.06, 2.06, 2.05, 2.05, 2.05, 2.04,
+];
 
 /// The geometric mean of the rounds. Unlike the arithmetic one, it does not depend on who is divided by whom.
 pub struct Ratio {
@@ -30,6 +32,15 @@ impl Ratio {
     pub fn is_within(&self, share: f64) -> bool {
         self.error <= share
     }
+
+    pub const fn mean(&self) -> f64 {
+        self.mean
+    }
+
+    /// The ends of the confidence interval.
+    pub fn interval(&self) -> [f64; 2] {
+        [self.mean / (1.0 + self.error), self.mean * (1.0 + self.error)]
+    }
 }
 
 /// Shows the mean, and the confidence interval in parentheses.
@@ -39,7 +50,7 @@ impl Display for Ratio {
         if self.error.is_nan() {
             return Ok(());
         }
-        let factor = 1.0 + self.error;
-        write!(f, " ({:.2} to {:.2})", self.mean / factor, self.mean * factor)
+        let [low, high] = self.interval();
+        write!(f, " ({low:.2} to {high:.2})")
     }
 }

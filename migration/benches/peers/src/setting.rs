@@ -1,9 +1,9 @@
-//! The conditions of a measurement: where the logs are, and which build runs. Each measurement has a process
+//! The conditions of a measurement: where the logs are, and which build runs. Each measurement has processes
 //! of its own, so that the conditions apply alike to all three nodes, whatever the library.
 
 use std::error::Error;
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::Sample;
 use crate::pauses::{self, Event};
-use crate::{Args, Library, Load, delay};
+use crate::{Args, Library, Load, delay, etcd, libraft_peer};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Setting {
@@ -60,28 +60,31 @@ impl Setting {
             Setting::SharedDisk | Setting::Profiled => args.directory()?,
             Setting::OwnDevices | Setting::Tmpfs => tempfile::tempdir_in(&args.tmpfs)?,
         };
+        if !self.admits(who) {
+            return Err("it cannot run in this setting".into());
+        }
+        if matches!(who, Library::Libraft | Library::Etcd) && (load.rate.is_some() || args.delay_ms > 0) {
+            return Err("it has neither an open loop nor a slow network".into());
+        }
         let is_profiled = self == Setting::Profiled && build == Build::Own;
-        let mut command =
-            Command::new(if is_profiled { args.profiled.clone() } else { build.program(args)? });
-        // The library is not in `--tmpfs`, which may forbid code.
-        let code = tempfile::tempdir()?;
+        let mut command = match who {
+            Library::Libraft => return libraft_peer::measure(args.libraft()?, load, dir.path()),
+            Library::Etcd => return etcd::measure_writes(&args.etcd, load, dir.path()),
+            _ if is_profiled => Command::new(&args.profiled),
+            _ => Command::new(build.program(args)?),
+        };
         if self == Setting::OwnDevices {
-            command.env("LD_PRELOAD", build_slow_sync(code.path())?);
+            command.env("LD_PRELOAD", args.slow_sync()?);
         }
         Measurement::Load { who, load, delay_ms: args.delay_ms, dir: dir.path().to_owned() }.run_in(command)
     }
-}
 
-/// Compiles `slow_sync.c` into a library in `dir`.
-fn build_slow_sync(dir: &Path) -> Result<PathBuf, Box<dyn Error>> {
-    let source = dir.join("slow_sync.c");
-    let library = dir.join("slow_sync.so");
-    std::fs::write(&source, include_str!("slow_sync.c"))?;
-    let status = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).status();
-    if !status.map_err(|error| format!("cc: {error}"))?.success() {
-        return Err("slow_sync.c does not compile".into());
+    /// Whether this setting has an effect on `who`. A package has no build by profile. And neither libraft nor
+    /// etcd syncs its log through the C library, so a simulated device would not delay them.
+    pub fn admits(self, who: Library) -> bool {
+        matches!(self, Setting::SharedDisk | Setting::Tmpfs)
+            || !matches!(who, Library::Libraft | Library::Etcd)
     }
-    Ok(library)
 }
 
 /// What the process of a measurement is to do. It gets this as JSON, and prints its result as JSON.

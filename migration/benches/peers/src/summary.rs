@@ -1,19 +1,18 @@
-//! The first tables of docs/PERFORMANCE.md, from one run. The libraries of a row take turns, and the
-//! row is printed when its ratio is known.
+//! The first tables of docs/PERFORMANCE.md, from one run. This file says what each row shows, and
+//! `rounds.rs` decides what is measured next.
 
 use std::error::Error;
 use std::time::Duration;
 
 use crate::http::{self, Server};
 use crate::pauses::{Event, Failure};
-use crate::ratio::Ratio;
-use crate::report::range;
+use crate::rounds::{self, Values};
 use crate::setting::{Build, Setting};
-use crate::{Args, Library, Load, etcd, fail, picture};
+use crate::{Args, Library, etcd, picture};
 
 /// One measurement of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cell {
+pub enum Cell {
     /// A library, and the number of requests in flight.
     Load(Build, Setting, Library, usize),
     /// A server, and the number of requests in flight.
@@ -24,7 +23,7 @@ enum Cell {
 
 /// What a row shows of its measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Shown {
+pub enum Shown {
     /// Requests per second, or the milliseconds of a pause.
     Amount,
     /// Latencies in microseconds.
@@ -38,108 +37,54 @@ pub struct Figure {
     pub name: String,
     /// The panel of the picture that shows it, with its label there.
     pub drawn: Option<(usize, String)>,
-    shown: Shown,
+    pub shown: Shown,
     /// rsl, then the others. The ratio is taken to the best of those.
-    cells: Vec<(&'static str, Cell)>,
+    pub cells: Vec<(&'static str, Cell)>,
+    /// The others that are not installed.
+    skipped: Vec<&'static str>,
     /// `ideal` under the same load. It is no contestant.
-    ideal: Option<Cell>,
+    pub ideal: Option<Cell>,
     /// rsl in the build of `--beside`.
-    beside: Option<Cell>,
+    pub beside: Option<Cell>,
 }
 
 impl Figure {
-    fn ours(&self) -> Cell {
+    pub fn ours(&self) -> Cell {
         self.cells[0].1
     }
 
-    fn is_pause(&self) -> bool {
+    pub fn is_pause(&self) -> bool {
         matches!(self.ours(), Cell::Pause(..))
     }
 
-    /// Everything that the row shows. The two builds of rsl are neighbours.
-    fn all(&self) -> impl Iterator<Item = Cell> {
-        self.beside.into_iter().chain(self.cells.iter().map(|&(_, cell)| cell)).chain(self.ideal)
+    /// The cells of all contestants but rsl.
+    pub fn others(&self) -> impl Iterator<Item = Cell> {
+        self.cells[1..].iter().map(|&(_, cell)| cell)
+    }
+
+    /// Of the libraries that bring their own log, network and recovery, libraft is the fastest. So its ratio is
+    /// shown even where it is not the best other.
+    pub fn libraft(&self) -> Option<Cell> {
+        self.others().find(|cell| cell.library() == Some(Library::Libraft))
+    }
+
+    /// Leaves out the others that this run does not measure.
+    fn narrow(&mut self, args: &Args) {
+        if args.no_peers {
+            self.cells.truncate(1);
+            self.ideal = None;
+        }
+        let is_missing = |cell: Cell| cell.library().is_some_and(|who| !args.is_installed(who));
+        self.skipped =
+            self.cells.extract_if(1.., |(_, cell)| is_missing(*cell)).map(|(who, _)| who).collect();
     }
 }
 
 /// The bytes of a request.
 const SIZE: usize = 100;
-/// A ratio is known when its 95 % confidence interval reaches no further than this from its mean.
-const PRECISION: f64 = 0.1;
-
-/// The rounds so far. Each has values by [`Shown`] for the cells that took turns in it. Those of a
-/// failed measurement are NaN.
-#[derive(Default)]
-pub struct Values(Vec<Vec<(Cell, [f64; 4])>>);
-
-impl Values {
-    /// The values of `cells` in each round that has measured all of them.
-    fn of<const N: usize>(&self, cells: [Cell; N], shown: Shown) -> impl Iterator<Item = [f64; N]> {
-        self.0.iter().filter_map(move |round| {
-            let value =
-                |cell| round.iter().find(|(known, _)| *known == cell).map(|(_, all)| all[shown as usize]);
-            cells.map(value).into_iter().collect::<Option<Vec<_>>>()?.try_into().ok()
-        })
-    }
-
-    /// The lowest, median and highest value of everybody in a row.
-    pub fn ranges(&self, figure: &Figure) -> Vec<(&'static str, [f64; 3])> {
-        let of_cell = |cell| range(self.of([cell], figure.shown).map(|[value]| value));
-        figure.cells.iter().map(|&(who, cell)| (who, of_cell(cell))).collect()
-    }
-
-    /// The indexes in `cells` of all but rsl. The best comes first, and one that has failed last.
-    fn others(&self, figure: &Figure) -> Vec<usize> {
-        // A higher amount counts as better. That is wrong for pauses, but their rows have nothing to sort.
-        let badness =
-            |median: f64| if figure.shown == Shown::Amount && !median.is_nan() { -median } else { median };
-        let (ranges, mut others) = (self.ranges(figure), Vec::from_iter(1..figure.cells.len()));
-        others.sort_by(|a, b| badness(ranges[*a].1[1]).total_cmp(&badness(ranges[*b].1[1])));
-        others
-    }
-
-    /// One cell over another within each round, so that a slow minute of the machine cancels out.
-    fn ratio(&self, cells: [Cell; 2], shown: Shown) -> Ratio {
-        Ratio::of(self.of(cells, shown).map(|[above, below]| above / below))
-    }
-
-    /// The cells that the next round of a row measures. The first rounds measure all, together with those of
-    /// each row that shares one, so that the peers run once for all of these rows. Further rounds measure
-    /// only rsl and whoever has no known ratio to it: the best other, or the other build.
-    fn next_round(&self, figure: &Figure, figures: &[Figure], args: &Args) -> Option<Vec<Cell>> {
-        let is_new =
-            |figure: &Figure| figure.all().any(|cell| self.rounds(figure, cell) < args.rounds as usize);
-        if is_new(figure) {
-            let shares = |other: &Figure| other.all().any(|cell| figure.all().any(|own| own == cell));
-            let mut cells = Vec::new();
-            for cell in figures.iter().filter(|other| shares(other) && is_new(other)).flat_map(Figure::all) {
-                if !cells.contains(&cell) {
-                    cells.push(cell);
-                }
-            }
-            return Some(cells);
-        }
-        // The spread of a pause comes from random timers, and is itself the result.
-        if figure.is_pause() {
-            return None;
-        }
-        let is_open = |cell: &Cell| {
-            self.rounds(figure, *cell) < args.most_rounds as usize
-                && !self.ratio([figure.ours(), *cell], figure.shown).is_within(PRECISION)
-        };
-        let best = self.others(figure).first().map(|&best| figure.cells[best].1);
-        let cells = [figure.beside.filter(is_open), Some(figure.ours()), best.filter(is_open)];
-        Some(Vec::from_iter(cells.into_iter().flatten())).filter(|cells| cells.len() > 1)
-    }
-
-    /// How many rounds have measured both this cell and rsl.
-    fn rounds(&self, figure: &Figure, cell: Cell) -> usize {
-        self.of([figure.ours(), cell], figure.shown).count()
-    }
-}
 
 fn figures(has_beside: bool) -> Vec<Figure> {
-    use Library::{OmnipaxosAsync, Openraft, OpenraftReads, RaftAsync, RaftReads, RslAsync};
+    use Library::{Libraft, OmnipaxosAsync, Openraft, OpenraftReads, RaftAsync, RaftReads, RslAsync};
     use Library::{RslForwarded, RslJson, RslKeyed, RslLeaseReads, RslMany, RslOnLoop, RslReads};
     use Library::{RslSecret, RslTls};
     use Setting::{OwnDevices, Profiled, SharedDisk, Tmpfs};
@@ -148,7 +93,15 @@ fn figures(has_beside: bool) -> Vec<Figure> {
     let mut add = |name: &str, drawn, shown, cells: Vec<(&'static str, Cell)>| {
         let (ideal, beside) = (cells[0].1.ideal(), cells[0].1.beside().filter(|_| has_beside));
         let ideal = ideal.filter(|_| shown == Amount);
-        figures.push(Figure { name: name.to_owned(), drawn, shown, cells, ideal, beside });
+        figures.push(Figure {
+            name: name.to_owned(),
+            drawn,
+            shown,
+            cells,
+            skipped: Vec::new(),
+            ideal,
+            beside,
+        });
     };
     for (failure, how) in [(Failure::Killed, "is killed"), (Failure::Silent, "goes silent")] {
         let cells =
@@ -178,13 +131,20 @@ fn figures(has_beside: bool) -> Vec<Figure> {
             let label = format!("{} in flight", commas(inflight.to_string()));
             let cells = all
                 .iter()
+                .filter(|(_, who)| Setting::admits(setting, *who))
                 .map(|&(name, who)| (name, Cell::Load(Build::Own, setting, who, inflight)))
                 .collect();
             add(&format!("{name}, {label}"), panel.map(|panel| (panel, label)), shown, cells);
         }
     };
-    let (rate, peers) =
-        ((Amount, SharedDisk), [("raft", RaftAsync), ("omnipaxos", OmnipaxosAsync), ("openraft", Openraft)]);
+    let rate = (Amount, SharedDisk);
+    let peers = [
+        ("libraft", Libraft),
+        ("raft", RaftAsync),
+        ("omnipaxos", OmnipaxosAsync),
+        ("openraft", Openraft),
+        ("etcd", Library::Etcd),
+    ];
     let all = [&[("rsl", RslAsync)], &peers[..]].concat();
     loads("writes/s", Some(0), rate, &[1, 16, 256, 4096], &all);
     loads("their median latency in us", None, (Median, SharedDisk), &[1], &all);
@@ -195,7 +155,8 @@ fn figures(has_beside: bool) -> Vec<Figure> {
     loads("writes/s on tmpfs", None, (Amount, Tmpfs), &[1, 256], &all);
     // The peers write raw bytes in the clear, as in the first rows.
     for (name, who, windows) in [
-        ("writes/s of JSON commands", RslJson, &[256][..]),
+        ("writes/s under `apply_on_loop`", RslOnLoop, &[1, 16][..]),
+        ("writes/s of JSON commands", RslJson, &[256]),
         ("writes/s of keyed JSON commands", RslKeyed, &[1, 16, 256, 4096]),
         ("writes/s encrypted by a secret", RslSecret, &[1, 16, 256, 4096]),
     ] {
@@ -214,11 +175,11 @@ fn figures(has_beside: bool) -> Vec<Figure> {
         ("writes/s of a ported service", Library::RslV6),
         ("writes/s of a ported service after `UseRSLFastDefaults`", Library::RslV6Fast),
     ] {
-        let all = [("rsl", who), ("raft", Library::Raft), ("omnipaxos", Library::Omnipaxos)];
+        let all =
+            [("rsl", who), ("libraft", Libraft), ("raft", Library::Raft), ("omnipaxos", Library::Omnipaxos)];
         loads(name, None, rate, &[1, 16, 256, 4096], &all);
     }
     for (name, who, inflight, without) in [
-        ("writes/s with `apply_on_loop`", RslOnLoop, 1, RslAsync),
         ("writes/s with TLS", RslTls, 256, RslAsync),
         ("writes/s with `write_many`", RslMany, 4096, RslAsync),
         ("reads/s with a lease", RslLeaseReads, 1, RslReads),
@@ -229,6 +190,15 @@ fn figures(has_beside: bool) -> Vec<Figure> {
 }
 
 impl Cell {
+    /// Who is measured, unless it is rsl in a pause or over HTTP.
+    const fn library(self) -> Option<Library> {
+        match self {
+            Cell::Load(_, _, who, _) => Some(who),
+            Cell::Http(Server::Etcd, _) | Cell::Etcd(_) => Some(Library::Etcd),
+            Cell::Http(Server::Store, _) | Cell::Pause(..) => None,
+        }
+    }
+
     /// `ideal` under the same load, if this is rsl with raw bytes and its defaults.
     fn ideal(self) -> Option<Cell> {
         let Cell::Load(build, setting, Library::RslAsync, inflight) = self else { return None };
@@ -244,14 +214,8 @@ impl Cell {
         }
     }
 
-    fn measure(self, args: &Args) -> Result<[f64; 4], Box<dyn Error>> {
-        let load = |inflight| Load {
-            inflight,
-            rate: None,
-            size: SIZE,
-            warm_up: args.warm_up,
-            duration: args.seconds,
-        };
+    pub fn measure(self, args: &Args) -> Result<[f64; 4], Box<dyn Error>> {
+        let load = |inflight| args.load(inflight, SIZE);
         let of_pause = |pause: Duration| [pause.as_secs_f64() * 1e3, f64::NAN, f64::NAN, f64::NAN];
         let sample = match self {
             Cell::Load(build, setting, who, inflight) => setting.measure(build, who, load(inflight), args)?,
@@ -260,7 +224,7 @@ impl Cell {
             }
             Cell::Pause(build, event) => return build.measure_pause(event, args).map(of_pause),
             Cell::Etcd(failure) => {
-                return etcd::measure(&args.etcd, failure, args.directory()?.path()).map(of_pause);
+                return etcd::measure_pause(&args.etcd, failure, args.directory()?.path()).map(of_pause);
             }
         };
         Ok([sample.ops_per_s, sample.p50_us as f64, sample.p99_us as f64, sample.p999_us as f64])
@@ -286,32 +250,21 @@ fn commas(mut digits: String) -> String {
 }
 
 pub fn run(args: &Args) -> Result<(), Box<dyn Error>> {
-    let (mut figures, mut values) = (figures(args.beside.is_some()), Values::default());
+    let mut figures = figures(args.beside.is_some());
     figures.retain(|figure| args.only.is_empty() || args.only.iter().any(|part| figure.name.contains(part)));
     figures.retain(|figure| !args.without.iter().any(|part| figure.name.contains(part)));
+    figures.retain(|figure| !args.no_peers || figure.beside.is_some());
     if figures.is_empty() {
         return Err("no figure has such a name".into());
     }
-    let mut header =
-        vec!["figure", "rsl", "the best other", "ratio", "others", "ideal", "ideal over the best other"];
-    if args.beside.is_some() {
-        header.extend(["the other build", "rsl over it"]);
-    }
-    println!("| {} |\n{}|", header.join(" | "), "|---".repeat(header.len()));
-    for figure in &figures {
-        while let Some(mut cells) = values.next_round(figure, &figures, args) {
-            // A measurement may leave work to the disk, so nobody always follows the same neighbour.
-            if values.0.len() % 2 == 1 {
-                cells.reverse();
-            }
-            let measure = |cell: Cell| {
-                let measured =
-                    cell.measure(args).inspect_err(|error| fail(format_args!("{cell:?}: {error}")));
-                (cell, measured.unwrap_or([f64::NAN; 4]))
-            };
-            values.0.push(cells.into_iter().map(measure).collect());
-        }
-        println!("| {} |", row(figure, &values)[..header.len()].join(" | "));
+    figures.iter_mut().for_each(|figure| figure.narrow(args));
+    let values = rounds::measure(&figures, args, |cell| cell.measure(args));
+
+    let rows = Vec::from_iter(figures.iter().map(|figure| row(figure, &values)));
+    let is_used = |column: &usize| rows.iter().any(|row| !row[*column].is_empty());
+    let columns = Vec::from_iter((0..HEADER.len()).filter(is_used));
+    for row in [HEADER, ["---"; _]].map(|row| row.map(str::to_owned)).iter().chain(&rows) {
+        println!("| {} |", Vec::from_iter(columns.iter().map(|&column| &*row[column])).join(" | "));
     }
     if let Some(file) = &args.svg {
         std::fs::write(file, picture::draw(&figures, &values))?;
@@ -319,8 +272,22 @@ pub fn run(args: &Args) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn row(figure: &Figure, values: &Values) -> [String; 9] {
-    let (ranges, others) = (values.ranges(figure), values.others(figure));
+/// The names of the columns. One that is empty in every row is not printed.
+const HEADER: [&str; 11] = [
+    "figure",
+    "rsl",
+    "the best other",
+    "ratio",
+    "rsl over libraft",
+    "others",
+    "ideal",
+    "ideal over the best other",
+    "the other build",
+    "rsl over it",
+    "rounds",
+];
+
+fn row(figure: &Figure, values: &Values) -> [String; HEADER.len()] {
     // A pause depends on random timers, so the ratio of two pauses says nothing.
     let ratio = |above: Option<Cell>, below: Option<Cell>| match (above, below) {
         (Some(above), Some(below)) if !figure.is_pause() => {
@@ -329,21 +296,29 @@ fn row(figure: &Figure, values: &Values) -> [String; 9] {
         _ => String::new(),
     };
     let spread = |cell: Cell| {
-        let [low, median, high] = range(values.of([cell], figure.shown).map(|[value]| value)).map(number);
+        let [low, median, high] = values.range(cell, figure.shown).map(number);
         format!("{median} ({low} to {high})")
     };
-    let (ours, best) = (Some(figure.ours()), others.first().map(|&best| figure.cells[best].1));
-    let mut others =
-        others.into_iter().map(|place| format!("{} {}", ranges[place].0, number(ranges[place].1[1])));
+    let ranked = values.ranked(figure);
+    let (ours, best) = (Some(figure.ours()), ranked.first().map(|&(_, cell)| cell));
+    let measured =
+        ranked.iter().map(|&(who, cell)| format!("{who} {}", number(values.range(cell, figure.shown)[1])));
+    let mut others = measured.chain(figure.skipped.iter().map(|who| format!("{who} SKIPPED")));
     [
         figure.name.clone(),
         spread(figure.ours()),
         others.next().unwrap_or_default(),
         ratio(ours, best),
+        if figure.skipped.contains(&"libraft") {
+            "SKIPPED".to_owned()
+        } else {
+            ratio(ours, figure.libraft())
+        },
         others.collect::<Vec<_>>().join("; "),
         figure.ideal.map(spread).unwrap_or_default(),
         ratio(figure.ideal, best),
         figure.beside.map(spread).unwrap_or_default(),
         ratio(ours, figure.beside),
+        values.rounds(figure, best.or(figure.beside).unwrap_or(figure.ours())).to_string(),
     ]
 }

@@ -6,7 +6,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use crate::Load;
-use crate::client::{Recorder, STUCK, Sample};
+use crate::client::{STUCK, Sample};
 
 /// Where the numbers of the warm-up begin, so that the measured calls repeat none of its keys.
 const WARM_UP_NUMBERS: u64 = 1 << 31;
@@ -35,8 +35,8 @@ pub async fn tasks<C: Caller>(load: Load, caller: impl Fn(usize) -> C) -> Result
 
 /// Runs the tasks for the duration of the load. Each numbers its calls from `first` on.
 async fn run<C: Caller>(load: Load, first: u64, caller: impl Fn(usize) -> C) -> Result<Sample, String> {
-    let mut recorder = Recorder::start()?;
-    let end = Instant::now() + load.duration;
+    let begin = Instant::now();
+    let end = begin + load.duration;
     let client = |task| tokio::spawn(repeat(caller(task), ((task as u64) << 32) + first, end));
     let clients: Vec<_> = (0..load.inflight).map(client).collect();
     let all = async {
@@ -48,7 +48,7 @@ async fn run<C: Caller>(load: Load, first: u64, caller: impl Fn(usize) -> C) -> 
     };
     let all = tokio::time::timeout(load.duration + STUCK, all).await;
     let all = all.map_err(|_| "a call is not answered")??;
-    Ok(recorder.finish_with(all.iter().flatten().map(|took| Duration::from_micros(u64::from(*took)))))
+    Sample::of(all.iter().flatten().map(|took| Duration::from_micros(u64::from(*took))), begin.elapsed())
 }
 
 /// Repeats the call until `end`, and returns the latencies in microseconds.

@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 /// The length of the file. Nothing is read back, so a full one is used again, as a database recycles its
-/// segments.
-const LENGTH: u64 = 64 << 20;
+/// segments. Those of libraft have this length too.
+const LENGTH: u64 = 8 << 20;
 /// Larger writes may give the file larger pages in the cache, which a sync then writes whole.
 const PAGE: usize = 4096;
 
