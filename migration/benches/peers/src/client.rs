@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 
 use crate::Load;
+use crate::setting::wait_for_turn;
 
 /// The library counts as stuck if it acknowledges nothing for this long.
 pub const STUCK: Duration = Duration::from_secs(10);
@@ -133,6 +134,7 @@ pub fn closed_loop(
     // The election is not measured.
     submit(payload(0, load.size))?;
     acknowledged.recv_timeout(STUCK).map_err(|error| format!("nothing is acknowledged: {error}"))?;
+    wait_for_turn()?;
     std::thread::sleep(load.rest());
     let mut starts = VecDeque::with_capacity(load.inflight);
     let mut number = 0;

@@ -343,6 +343,11 @@ impl Library {
         )
     }
 
+    /// Whether it comes from a package of the system, and runs as a program of its own.
+    const fn is_packaged(self) -> bool {
+        matches!(self, Library::Libraft | Library::Etcd)
+    }
+
     /// Whether the library has no network of its own, and runs on a [`Mesh`].
     const fn is_on_mesh(self) -> bool {
         use Library::{Ideal, Omnipaxos, OmnipaxosAsync, Raft, RaftAsync, RaftReads};

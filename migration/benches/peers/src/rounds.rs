@@ -4,11 +4,11 @@
 //! Rows that share a measurement share their round too. The first rounds measure everybody. Later ones measure
 //! only the two sides of each ratio that is shown and still uncertain.
 
-use std::error::Error;
 use std::time::Instant;
 
 use crate::ratio::Ratio;
 use crate::report::range;
+use crate::setting::Started;
 use crate::summary::{Cell, Figure, Shown};
 use crate::{Args, fail};
 
@@ -18,6 +18,8 @@ const FAR_BEHIND: f64 = 1.5;
 const OUT_OF_SIGHT: f64 = 5.0;
 /// The comparison of two builds asks whether this one has less than this share of the other one's speed.
 const WORSE: f64 = 0.9;
+/// Small rounds start their nodes together, up to this many measurements.
+const STARTED_TOGETHER: usize = 8;
 
 /// The rounds so far. Each has values by [`Shown`] for the cells that took turns in it. Those of a failed
 /// measurement are NaN.
@@ -134,6 +136,22 @@ impl Values {
         }
         rounds
     }
+
+    /// Measures these rounds. The first election of a set takes longer than a short measurement, so all sets
+    /// start at once. Each then idles until its turn.
+    fn measure(&mut self, rounds: &[Vec<Cell>], args: &Args) {
+        let mut started = Vec::from_iter(rounds.iter().flatten().map(|cell| cell.start(args)));
+        started.iter_mut().flatten().for_each(Started::wait_until_ready);
+        let mut started = started.into_iter();
+        for cells in rounds {
+            let measure = |&cell: &Cell| {
+                let measured = cell.measure(started.next().flatten(), args);
+                let measured = measured.inspect_err(|error| fail(format_args!("{cell:?}: {error}")));
+                (cell, measured.unwrap_or([f64::NAN; 4]))
+            };
+            self.0.push(cells.iter().map(measure).collect());
+        }
+    }
 }
 
 /// Orders two cells so that their ratio is above 1 if the first one is faster.
@@ -142,33 +160,31 @@ fn faster_over_slower(figure: &Figure, [first, second]: [Cell; 2]) -> [Cell; 2] 
 }
 
 /// Measures until each row is complete, or the time is over.
-pub fn measure(
-    figures: &[Figure],
-    args: &Args,
-    mut measure_cell: impl FnMut(Cell) -> Result<[f64; 4], Box<dyn Error>>,
-) -> Values {
+pub fn measure(figures: &[Figure], args: &Args) -> Values {
     let begun = Instant::now();
     let has_time = || args.minutes.is_none_or(|minutes| begun.elapsed().as_secs_f64() < 60.0 * minutes);
     let mut values = Values::default();
     for pass in 1.. {
         let is_extra = pass > args.rounds;
-        let rounds = values.next_pass(figures, args, is_extra);
+        let mut rounds = values.next_pass(figures, args, is_extra);
         if rounds.is_empty() || is_extra && !has_time() {
             break;
         }
+        // A measurement may leave work to the disk, so nobody always follows the same neighbour.
+        if pass % 2 == 0 {
+            rounds.iter_mut().for_each(|cells| cells.reverse());
+        }
         let count: usize = rounds.iter().map(Vec::len).sum();
         eprintln!("after {:.0} s: pass {pass}, with {count} measurements", begun.elapsed().as_secs_f64());
-        for mut cells in rounds.into_iter().take_while(|_| !is_extra || has_time()) {
-            // A measurement may leave work to the disk, so nobody always follows the same neighbour.
-            if pass % 2 == 0 {
-                cells.reverse();
-            }
-            let measure = |cell: Cell| {
-                let measured =
-                    measure_cell(cell).inspect_err(|error| fail(format_args!("{cell:?}: {error}")));
-                (cell, measured.unwrap_or([f64::NAN; 4]))
-            };
-            values.0.push(cells.into_iter().map(measure).collect());
+        while !rounds.is_empty() && (!is_extra || has_time()) {
+            let mut cells = 0;
+            let fitting = rounds.iter().take_while(|round| {
+                cells += round.len();
+                cells <= STARTED_TOGETHER
+            });
+            let together = fitting.count().max(1);
+            values.measure(&rounds[..together], args);
+            rounds.drain(..together);
         }
     }
     values

@@ -3,12 +3,15 @@
 
 use std::error::Error;
 use std::ffi::OsString;
+use std::io::{self, Read as _};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
 
 use crate::client::Sample;
 use crate::pauses::{self, Event};
@@ -44,7 +47,8 @@ impl Build {
 
     pub fn measure_pause(self, event: Event, args: &Args) -> Result<Duration, Box<dyn Error>> {
         let dir = args.directory()?;
-        Measurement::Pause { event, dir: dir.path().to_owned() }.run_in(Command::new(self.program(args)?))
+        let measurement = Measurement::Pause { event, dir: dir.path().to_owned() };
+        measurement.start(Command::new(self.program(args)?), dir)?.finish()
     }
 }
 
@@ -56,34 +60,50 @@ impl Setting {
         load: Load,
         args: &Args,
     ) -> Result<Sample, Box<dyn Error>> {
-        let dir = match self {
-            Setting::SharedDisk | Setting::Profiled => args.directory()?,
-            Setting::OwnDevices | Setting::Tmpfs => tempfile::tempdir_in(&args.tmpfs)?,
-        };
-        if !self.admits(who) {
-            return Err("it cannot run in this setting".into());
+        if !who.is_packaged() {
+            return self.start(build, who, load, args)?.finish();
         }
-        if matches!(who, Library::Libraft | Library::Etcd) && (load.rate.is_some() || args.delay_ms > 0) {
+        if load.rate.is_some() || args.delay_ms > 0 {
             return Err("it has neither an open loop nor a slow network".into());
         }
+        let dir = self.directory(args)?;
+        if who == Library::Libraft {
+            libraft_peer::measure(args.libraft()?, load, dir.path())
+        } else {
+            etcd::measure_writes(&args.etcd, load, dir.path())
+        }
+    }
+
+    /// Starts the nodes of a library that is built into the benchmark.
+    pub fn start(
+        self,
+        build: Build,
+        who: Library,
+        load: Load,
+        args: &Args,
+    ) -> Result<Started, Box<dyn Error>> {
         let is_profiled = self == Setting::Profiled && build == Build::Own;
-        let mut command = match who {
-            Library::Libraft => return libraft_peer::measure(args.libraft()?, load, dir.path()),
-            Library::Etcd => return etcd::measure_writes(&args.etcd, load, dir.path()),
-            _ if is_profiled => Command::new(&args.profiled),
-            _ => Command::new(build.program(args)?),
-        };
+        let mut command =
+            Command::new(if is_profiled { args.profiled.clone() } else { build.program(args)? });
         if self == Setting::OwnDevices {
             command.env("LD_PRELOAD", args.slow_sync()?);
         }
-        Measurement::Load { who, load, delay_ms: args.delay_ms, dir: dir.path().to_owned() }.run_in(command)
+        let dir = self.directory(args)?;
+        Measurement::Load { who, load, delay_ms: args.delay_ms, dir: dir.path().to_owned() }
+            .start(command, dir)
+    }
+
+    fn directory(self, args: &Args) -> io::Result<TempDir> {
+        match self {
+            Setting::SharedDisk | Setting::Profiled => args.directory(),
+            Setting::OwnDevices | Setting::Tmpfs => tempfile::tempdir_in(&args.tmpfs),
+        }
     }
 
     /// Whether this setting has an effect on `who`. A package has no build by profile. And neither libraft nor
     /// etcd syncs its log through the C library, so a simulated device would not delay them.
     pub fn admits(self, who: Library) -> bool {
-        matches!(self, Setting::SharedDisk | Setting::Tmpfs)
-            || !matches!(who, Library::Libraft | Library::Etcd)
+        matches!(self, Setting::SharedDisk | Setting::Tmpfs) || !who.is_packaged()
     }
 }
 
@@ -96,19 +116,56 @@ pub enum Measurement {
     Pause { event: Event, dir: PathBuf },
 }
 
-impl Measurement {
-    /// Lets a build of this benchmark measure.
-    fn run_in<T: DeserializeOwned>(&self, mut command: Command) -> Result<T, Box<dyn Error>> {
-        command.arg("measure").arg(serde_json::to_string(self)?).stderr(Stdio::inherit());
-        let output =
-            command.output().map_err(|error| format!("{}: {error}", command.get_program().display()))?;
+/// The process of a measurement. Its nodes elect a leader, and then idle until [`finish`](Self::finish).
+pub struct Started {
+    process: Child,
+    _dir: TempDir,
+}
+
+impl Started {
+    /// Waits until the nodes are ready for the load, or the process has ended.
+    pub fn wait_until_ready(&mut self) {
+        if let Some(output) = &mut self.process.stdout {
+            // `finish` reports a process that has failed.
+            let _ = output.read_exact(&mut [0]);
+        }
+    }
+
+    /// Lets the load begin, and returns the result.
+    pub fn finish<T: DeserializeOwned>(self) -> Result<T, Box<dyn Error>> {
+        // This closes the standard input of the process first.
+        let output = self.process.wait_with_output()?;
         if !output.status.success() {
             return Err(format!("the measurement ended with {}", output.status).into());
         }
         Ok(serde_json::from_slice(&output.stdout)?)
     }
+}
+
+/// Whether this is the process behind a [`Started`].
+static IS_STARTED: AtomicBool = AtomicBool::new(false);
+
+/// Tells the [`Started`] of this process that the nodes are ready, and waits until the load may begin.
+pub fn wait_for_turn() -> Result<(), String> {
+    if IS_STARTED.load(Ordering::Relaxed) {
+        // JSON allows a line break before the result.
+        println!();
+        io::stdin().read_to_end(&mut Vec::new()).map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
+impl Measurement {
+    /// Gives this measurement to a build of the benchmark.
+    fn start(&self, mut command: Command, dir: TempDir) -> Result<Started, Box<dyn Error>> {
+        command.arg("measure").arg(serde_json::to_string(self)?).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let process =
+            command.spawn().map_err(|error| format!("{}: {error}", command.get_program().display()))?;
+        Ok(Started { process, _dir: dir })
+    }
 
     pub fn run(json: OsString) -> Result<(), Box<dyn Error>> {
+        IS_STARTED.store(true, Ordering::Relaxed);
         let result = match serde_json::from_slice(json.as_encoded_bytes())? {
             Measurement::Load { who, load, delay_ms, dir } => {
                 delay::DELAY.get_or_init(|| Duration::from_millis(delay_ms));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::http::{self, Server};
 use crate::pauses::{Event, Failure};
 use crate::rounds::{self, Values};
-use crate::setting::{Build, Setting};
+use crate::setting::{Build, Setting, Started};
 use crate::{Args, Library, etcd, picture};
 
 /// One measurement of a round.
@@ -214,10 +214,21 @@ impl Cell {
         }
     }
 
-    pub fn measure(self, args: &Args) -> Result<[f64; 4], Box<dyn Error>> {
+    /// Starts the nodes ahead of their measurement, if they can wait for it. If that fails, `measure` tries
+    /// again and has the error.
+    pub fn start(self, args: &Args) -> Option<Started> {
+        let Cell::Load(build, setting, who, inflight) = self else { return None };
+        if who.is_packaged() {
+            return None;
+        }
+        setting.start(build, who, args.load(inflight, SIZE), args).ok()
+    }
+
+    pub fn measure(self, started: Option<Started>, args: &Args) -> Result<[f64; 4], Box<dyn Error>> {
         let load = |inflight| args.load(inflight, SIZE);
         let of_pause = |pause: Duration| [pause.as_secs_f64() * 1e3, f64::NAN, f64::NAN, f64::NAN];
         let sample = match self {
+            _ if let Some(started) = started => started.finish()?,
             Cell::Load(build, setting, who, inflight) => setting.measure(build, who, load(inflight), args)?,
             Cell::Http(server, inflight) => {
                 http::measure(server, load(inflight), args, args.directory()?.path())?
@@ -258,7 +269,7 @@ pub fn run(args: &Args) -> Result<(), Box<dyn Error>> {
         return Err("no figure has such a name".into());
     }
     figures.iter_mut().for_each(|figure| figure.narrow(args));
-    let values = rounds::measure(&figures, args, |cell| cell.measure(args));
+    let values = rounds::measure(&figures, args);
 
     let rows = Vec::from_iter(figures.iter().map(|figure| row(figure, &values)));
     let is_used = |column: &usize| rows.iter().any(|row| !row[*column].is_empty());

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::Load;
 use crate::client::{STUCK, Sample};
+use crate::setting::wait_for_turn;
 
 /// Where the numbers of the warm-up begin, so that the measured calls repeat none of its keys.
 const WARM_UP_NUMBERS: u64 = 1 << 31;
@@ -26,6 +27,8 @@ pub fn runtime(threads: usize) -> Result<tokio::runtime::Runtime, String> {
 /// Measures calls with one task per call in flight. `caller` creates the caller for each task
 /// number.
 pub async fn tasks<C: Caller>(load: Load, caller: impl Fn(usize) -> C) -> Result<Sample, String> {
+    // This blocks only the thread that waits for the runtime.
+    wait_for_turn()?;
     tokio::time::sleep(load.rest()).await;
     if !load.warm_up.is_zero() {
         run(Load { duration: load.warm_up, ..load }, WARM_UP_NUMBERS, &caller).await?;
