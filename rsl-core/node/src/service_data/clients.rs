@@ -17,7 +17,7 @@ use std::io::{self, Read, Write};
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 
 use super::SUMMED_ENTRIES;
-use super::keys::{Keys, read_request_hash};
+use super::keys::{Keys, ReadKeys, read_request_hash};
 use super::{Fingerprint, Key, KeyedCommand, RequestHash, RequestId, Time};
 
 /// The maximum number of remembered clients. The client that has been silent longest is forgotten first.
@@ -336,12 +336,17 @@ impl Clients {
     /// Reads the table of clients and the time of the set from the beginning of a checkpoint. The
     /// application's state follows them.
     pub fn load(from: &mut dyn Read) -> io::Result<(Clients, Time)> {
+        Clients::load_with(Keys::load, from)
+    }
+
+    /// Like [`load`](Self::load), with the function that reads the keys.
+    pub(super) fn load_with(read_keys: ReadKeys, from: &mut dyn Read) -> io::Result<(Clients, Time)> {
         let mut magic = [0; 8];
         let mut clients = Clients::default();
         let mut time = Time::default();
         from.read_exact(&mut magic)?;
         if magic == *MAGIC_KEYS || magic == *MAGIC_KEYS_WITH_REQUESTS {
-            clients.keys = Keys::load(from, magic == *MAGIC_KEYS_WITH_REQUESTS)?;
+            clients.keys = read_keys(from, magic == *MAGIC_KEYS_WITH_REQUESTS)?;
             from.read_exact(&mut magic)?;
         }
         if magic == *MAGIC_TIME {

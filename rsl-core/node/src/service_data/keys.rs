@@ -14,8 +14,8 @@ use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 use rsl_core_protocol::wire::checksum;
 
 pub(crate) use self::index::GROUP as PREFETCHED_KEYS;
-use self::table::{Entry, Table};
-use super::clients::{read_bytes, write_bytes};
+use self::table::{Answer, Entry, Table};
+use super::clients::write_bytes;
 use super::{Fingerprint, Key, NoAnswer, RequestHash, Time};
 
 /// The number of bytes that each idempotency key counts against `Key::memory`. Half of that limit is reserved
@@ -94,6 +94,9 @@ impl FirstUse {
         }
     }
 }
+
+/// [`Keys::load`] or [`Keys::skip`].
+pub(super) type ReadKeys = fn(&mut dyn Read, bool) -> io::Result<Keys>;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Keys {
@@ -242,23 +245,15 @@ impl Keys {
     pub(crate) fn load(from: &mut dyn Read, has_request_hashes: bool) -> io::Result<Keys> {
         let ahead = from.read_u64::<LE>()?;
         let mut table = Table::without_index();
-        let mut previous = None;
-        for _ in 0..from.read_u64::<LE>()? {
-            let mut numbers = [0; 5];
-            from.read_u64_into::<LE>(&mut numbers)?;
-            let [first, second, until, fingerprint, length] = numbers;
-            let hash = [first, second];
-            if previous >= Some(hash) {
-                return Err(io::Error::other("the idempotency keys are not in order"));
-            }
-            previous = Some(hash);
-            let answer = read_bytes(length, u64::MAX, from)?;
-            let has_request = has_request_hashes && from.read_u8()? != 0;
-            let request = if has_request { Some(read_request_hash(from)?) } else { None };
-            let first_use = FirstUse::new(request, fingerprint.into());
-            table.insert(until, Entry::new(hash, first_use, answer.as_deref()));
-        }
+        read_entries(from, has_request_hashes, |until, entry| table.insert(until, entry))?;
         Ok(Keys { table, ahead, is_on: true, has_request_hashes })
+    }
+
+    /// Reads and checks a table like [`load`](Self::load), but returns an empty one.
+    pub(crate) fn skip(from: &mut dyn Read, has_request_hashes: bool) -> io::Result<Keys> {
+        let _ahead = from.read_u64::<LE>()?;
+        read_entries(from, has_request_hashes, |_, _| {})?;
+        Ok(Keys::default())
     }
 
     pub(super) fn check_invariants(&self) {
@@ -266,6 +261,30 @@ impl Keys {
         let is_unused = self.table.len() == 0 && self.ahead == 0;
         assert!(self.is_on || is_unused, "a checkpoint has the keys [V7-62]");
     }
+}
+
+/// Reads the entries of a saved table, and gives each to `take` with its expiry.
+fn read_entries(
+    from: &mut dyn Read,
+    has_request_hashes: bool,
+    mut take: impl FnMut(u64, Entry),
+) -> io::Result<()> {
+    let mut previous = None;
+    for _ in 0..from.read_u64::<LE>()? {
+        let mut numbers = [0; 5];
+        from.read_u64_into::<LE>(&mut numbers)?;
+        let [first, second, until, fingerprint, length] = numbers;
+        let hash = [first, second];
+        if previous >= Some(hash) {
+            return Err(io::Error::other("the idempotency keys are not in order"));
+        }
+        previous = Some(hash);
+        let answer = Answer::read(length, from)?;
+        let has_request = has_request_hashes && from.read_u8()? != 0;
+        let request = if has_request { Some(read_request_hash(from)?) } else { None };
+        take(until, Entry { hash, first: FirstUse::new(request, fingerprint.into()), answer });
+    }
+    Ok(())
 }
 
 pub(crate) fn read_request_hash(from: &mut dyn Read) -> io::Result<RequestHash> {

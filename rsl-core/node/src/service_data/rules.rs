@@ -7,6 +7,7 @@ use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 use rsl_core_protocol::types::Decree;
 use rsl_core_storage::SAVED_BY;
 
+use super::keys::{Keys, ReadKeys};
 use super::{Clients, Position, Time, compression};
 
 /// Begins the checkpoint section that holds the `Rules` and precedes the table of clients. The section is
@@ -100,8 +101,23 @@ pub struct SavedHead {
 impl SavedHead {
     /// Reads the head of a checkpoint. Fails if the state is too new for version `build` of the service.
     pub fn load(build: u32, from: &mut dyn Read) -> io::Result<SavedHead> {
+        SavedHead::load_with(Keys::load, build, from)
+    }
+
+    /// Reads the head of a checkpoint of any version, and leaves out the idempotency keys. Their table can be
+    /// large, and building it takes much longer than reading it.
+    pub(crate) fn load_without_keys(from: &mut dyn Read) -> io::Result<SavedHead> {
+        SavedHead::load_with(Keys::skip, u32::MAX, from)
+    }
+
+    fn load_with(read_keys: ReadKeys, build: u32, from: &mut dyn Read) -> io::Result<SavedHead> {
         let (rules, is_compressed, mut rest) = Rules::load(from, build)?;
-        Clients::load(&mut rest).map(|(clients, time)| SavedHead { rules, clients, time, is_compressed })
+        Clients::load_with(read_keys, &mut rest).map(|(clients, time)| SavedHead {
+            rules,
+            clients,
+            time,
+            is_compressed,
+        })
     }
 
     /// Lets `load` read what the application has saved. `rest` is the checkpoint after this head.

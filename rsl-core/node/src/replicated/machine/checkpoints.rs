@@ -4,7 +4,7 @@
 //! in place. A *proof* verifies a checkpoint by loading it into a second object and comparing the digests.
 //! That is safe only if the objects share no data, which the `Canary` watches.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufWriter, IntoInnerError, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -240,12 +240,10 @@ impl<A: ByteApplication> Core<A> {
         state.answers = Default::default();
     }
 
-    /// The part of a checkpoint that precedes the application's state.
-    fn head(&self, state: &State<A>, is_compressed: bool) -> io::Result<Vec<u8>> {
-        let mut head = Vec::new();
-        state.rules.save_as(self.traits.version, is_compressed, &mut head)?;
-        self.clients.read().save(state.time, &mut head)?;
-        Ok(head)
+    /// Writes the part of a checkpoint that precedes the application's state.
+    fn save_head(&self, state: &State<A>, is_compressed: bool, into: &mut dyn Write) -> io::Result<()> {
+        state.rules.save_as(self.traits.version, is_compressed, into)?;
+        self.clients.read().save(state.time, into)
     }
 
     /// Writes the whole state. Execution waits meanwhile.
@@ -253,7 +251,10 @@ impl<A: ByteApplication> Core<A> {
         let state = self.state.read();
         let saver = self.saver.lock().clone();
         let compresses = saver.compresses();
-        into.write_all(&self.head(&state, compresses)?)?;
+        // The head has many short fields, and with millions of keys it is too long for a copy.
+        let mut head = BufWriter::new(&mut *into);
+        self.save_head(&state, compresses, &mut head)?;
+        head.into_inner().map_err(IntoInnerError::into_error)?;
         saver.save(into, compresses, |into| {
             if let Some(digest) = state.application.save_with_digest(into)? {
                 state.saved_digest.get_or_init(|| digest);
@@ -274,7 +275,8 @@ impl<A: ByteApplication> Core<A> {
             state.saved_digest.get_or_init(|| digest);
         }
         let compresses = saver.compresses();
-        let head = self.head(&state, compresses)?;
+        let mut head = Vec::new();
+        self.save_head(&state, compresses, &mut head)?;
         Ok(Some(Box::new(move |into| {
             into.write_all(&head).and_then(|()| saver.save(into, compresses, snapshot))
         })))

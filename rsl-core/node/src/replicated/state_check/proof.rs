@@ -43,8 +43,8 @@ pub(crate) fn proof<A: ByteApplication + 'static>(
     let run = move |from: &mut dyn Read| {
         let expected = expected.map_err(|error| format!("the digest of the state fails: {error}"))?;
         let load = || {
-            let mut head = SavedHead::load(u32::MAX, from)?;
-            // The keys can be large, and the proof does not need them.
+            let mut head = SavedHead::load_without_keys(from)?;
+            // The table of clients can be large too, and the proof does not need it.
             head.clients = Clients::default();
             let mut fresh = create();
             head.read_state(from, |from| fresh.load(from))?;

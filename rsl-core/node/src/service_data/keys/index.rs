@@ -5,6 +5,9 @@
 //!
 //! Each access to a large index misses the processor's caches. Such misses overlap if they follow each other
 //! closely, so both the searches and the insertions touch the shards in groups.
+//!
+//! Expiry needs no such access. A cell says when it expires, so it can stay after its entry has gone. It is
+//! then *stale*, and searches pass over it. The shards take turns to lose all their stale cells at once.
 
 use std::hash::BuildHasher as _;
 use std::hint::black_box;
@@ -18,8 +21,9 @@ use super::Hash;
 const SHARDS: usize = 1024;
 /// The number of keys whose accesses overlap.
 pub(crate) const GROUP: usize = 32;
-/// A shard shrinks when it has more than this many buckets for each cell.
-const MAX_BUCKETS_PER_CELL: usize = 8;
+/// The index tolerates one stale cell for this many live ones. So in the steady state, a shard has its turn when
+/// it has grown by half. Fewer stale cells would save memory, but the live ones would move more often.
+const LIVE_PER_STALE: usize = 4;
 
 /// Where an entry is: the `place` among all entries that expire at `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +47,10 @@ impl Cell {
 
     fn table_hash(&self) -> u64 {
         table_hash(self.tag)
+    }
+
+    fn is_live(&self, expired_until: Option<u64>) -> bool {
+        Some(self.until) > expired_until
     }
 }
 
@@ -68,11 +76,17 @@ pub(super) struct Index {
     shards: Vec<HashTable<Cell>>,
     /// Fewer than `GROUP` new cells, each with the shard that it has not joined yet.
     newest: Vec<(usize, Cell)>,
+    /// The cells up to this expiry are stale.
+    expired_until: Option<u64>,
+    live: usize,
+    stale: usize,
+    /// The shard that is the next to lose its stale cells.
+    turn: usize,
 }
 
 impl Index {
-    pub(super) const fn new(seed: u64) -> Index {
-        Index { seed, shards: Vec::new(), newest: Vec::new() }
+    pub(super) fn new(seed: u64) -> Index {
+        Index { seed, ..Index::default() }
     }
 
     /// The shard and the tag of a key.
@@ -97,12 +111,19 @@ impl Index {
     /// The address of the key with this hash. `has_hash` says whether the entry at an address is that key's.
     pub(super) fn find(&self, hash: Hash, has_hash: impl Fn(Address) -> bool) -> Option<Address> {
         let (shard, tag) = self.locate(hash);
-        let is_wanted = |cell: &Cell| cell.tag == tag && has_hash(cell.address());
+        let is_wanted =
+            |cell: &Cell| cell.tag == tag && cell.is_live(self.expired_until) && has_hash(cell.address());
         let among_newest = self.newest.iter().map(|(_, cell)| cell).find(|cell| is_wanted(cell));
         among_newest.or_else(|| self.shards.get(shard)?.find(table_hash(tag), is_wanted)).map(Cell::address)
     }
 
     pub(super) fn insert(&mut self, hash: Hash, Address { until, place }: Address) {
+        if Some(until) <= self.expired_until {
+            // The cell would count as stale. Only a key without any retention can expire so early.
+            self.sweep_down_to(0);
+            self.expired_until = None;
+        }
+        self.live += 1;
         let (shard, tag) = self.locate(hash);
         self.newest.push((shard, Cell { until, place, tag }));
         if self.newest.len() == GROUP {
@@ -117,20 +138,52 @@ impl Index {
         }
     }
 
-    pub(super) fn remove(&mut self, hash: Hash, address: Address) {
-        self.move_newest_to_shards();
-        let (shard, tag) = self.locate(hash);
-        let shard = &mut self.shards[shard];
-        let cell = shard.find_entry(table_hash(tag), |cell| cell.address() == address);
-        cell.expect("each entry has a cell").remove();
-        if shard.num_buckets() > MAX_BUCKETS_PER_CELL * (shard.len() + 1) {
-            shard.shrink_to(2 * shard.len(), Cell::table_hash);
-        }
+    /// Forgets the keys that expire up to `until`. There are `count` of them.
+    pub(super) fn expire(&mut self, until: u64, count: usize) {
+        self.expired_until = Some(until);
+        self.live -= count;
+        self.stale += count;
+        // With fewer stale cells than shards, most turns would find none.
+        self.sweep_down_to(SHARDS.max(self.live / LIVE_PER_STALE));
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.shards.iter().map(HashTable::len).sum::<usize>() + self.newest.len()
+    /// Gives the shards their turns until at most `tolerated` cells are stale.
+    fn sweep_down_to(&mut self, tolerated: usize) {
+        for _ in 0..SHARDS {
+            if self.stale <= tolerated {
+                return;
+            }
+            self.move_newest_to_shards();
+            self.stale -= sweep(&mut self.shards[self.turn], self.expired_until);
+            self.turn = (self.turn + 1) % SHARDS;
+        }
+        assert!(self.stale <= tolerated, "each stale cell is in a shard");
     }
+
+    /// The number of keys.
+    pub(super) const fn len(&self) -> usize {
+        self.live
+    }
+
+    pub(super) fn check_invariants(&self) {
+        let cells = self.shards.iter().map(HashTable::len).sum::<usize>() + self.newest.len();
+        assert!(cells == self.live + self.stale, "each cell is counted as live or as stale");
+        assert!(self.stale <= SHARDS.max(self.live / LIVE_PER_STALE), "stale cells keep their limit");
+    }
+}
+
+/// Removes the stale cells of a shard, and returns their number. The live ones move to a new table, which has
+/// room until the next turn. Removal in place would leave marks that make the table grow.
+fn sweep(shard: &mut HashTable<Cell>, expired_until: Option<u64>) -> usize {
+    let live = shard.iter().filter(|cell| cell.is_live(expired_until)).count();
+    let stale = shard.len() - live;
+    if stale > 0 {
+        let old = std::mem::replace(shard, HashTable::with_capacity(live + 2 * live / LIVE_PER_STALE));
+        for cell in old.into_iter().filter(|cell| cell.is_live(expired_until)) {
+            shard.insert_unique(cell.table_hash(), cell, Cell::table_hash);
+        }
+    }
+    stale
 }
 
 #[cfg(test)]
@@ -177,17 +230,38 @@ mod tests {
         assert!(most_grown < 45, "{most_grown}");
     }
 
+    fn bytes(index: &Index) -> usize {
+        index.shards.iter().map(HashTable::allocation_size).sum()
+    }
+
     #[test]
     fn no_shard_is_large_and_their_memory_comes_back() {
         let mut index = Index::new(1);
-        let bytes = |index: &Index| index.shards.iter().map(HashTable::allocation_size).sum::<usize>();
+        let address = |place| Address { until: if place < 500 { 2 } else { 1 }, place };
         (0..50_000).for_each(|place| index.insert([place.into(), 0], address(place)));
         assert!(largest_shard(&index) < 120);
         let full = bytes(&index);
-        (500..50_000).for_each(|place| index.remove([place.into(), 0], address(place)));
+        index.expire(1, 49_500);
         assert!(bytes(&index) < full / 5, "{} of {full}", bytes(&index));
-        for place in 0..500 {
-            assert_eq!(index.find([place.into(), 0], |_| true), Some(address(place)));
+        for place in 0..50_000 {
+            assert_eq!(index.find([place.into(), 0], |_| true), (place < 500).then(|| address(place)));
+        }
+    }
+
+    #[test]
+    fn stale_cells_do_not_pile_up_while_keys_expire_as_fast_as_they_come() {
+        const BATCHES: u64 = 50;
+        for batch_len in [700, 1000] {
+            let mut index = Index::new(1);
+            for until in 0..5 * BATCHES {
+                if let Some(oldest) = until.checked_sub(BATCHES) {
+                    index.expire(oldest, batch_len as usize);
+                    assert!(bytes(&index) < 48 * index.len(), "{} for {}", bytes(&index), index.len());
+                }
+                (0..batch_len)
+                    .for_each(|place| index.insert([place.into(), until], Address { until, place }));
+                index.check_invariants();
+            }
         }
     }
 }

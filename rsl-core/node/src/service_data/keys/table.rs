@@ -4,13 +4,17 @@
 //! freed together. So a new key needs no allocation of its own, and no search but that in the [`Index`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hint::black_box;
+use std::io::{self, Read};
+use std::mem::discriminant;
 use std::ops::Bound::{Excluded, Included};
 
 use parking_lot::Mutex;
 
-use super::index::{Address, Index};
+use super::index::{Address, GROUP, Index};
 use super::{FirstUse, Hash};
 use crate::service_data::SUMMED_ENTRIES;
+use crate::service_data::clients::read_bytes;
 
 /// Limits how much a growing chunk moves and leaves unused.
 const CHUNK_LEN: u32 = 128;
@@ -28,14 +32,28 @@ const RECENT_ANSWERS: u64 = 1024;
 pub(super) struct Entry {
     pub(super) hash: Hash,
     pub(super) first: FirstUse,
-    answer: Answer,
+    pub(super) answer: Answer,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Answer {
+pub(super) enum Answer {
     Lost,
     Short { len: u8, bytes: [u8; SHORT_ANSWER] },
     Long(Box<[u8]>),
+}
+
+impl Answer {
+    /// Reads a saved answer, whose `length` has preceded it.
+    pub(super) fn read(length: u64, from: &mut dyn Read) -> io::Result<Answer> {
+        if let Ok(len) = u8::try_from(length)
+            && usize::from(len) <= SHORT_ANSWER
+        {
+            let mut bytes = [0; SHORT_ANSWER];
+            from.read_exact(&mut bytes[..len.into()])?;
+            return Ok(Answer::Short { len, bytes });
+        }
+        Ok(read_bytes(length, u64::MAX, from)?.map_or(Answer::Lost, |bytes| Answer::Long(bytes.into())))
+    }
 }
 
 impl Entry {
@@ -58,6 +76,11 @@ impl Entry {
             Answer::Short { len, bytes } => Some(&bytes[..usize::from(*len)]),
             Answer::Long(bytes) => Some(bytes),
         }
+    }
+
+    /// Reads each field, and so loads the entry into the processor's cache.
+    fn prefetch(&self) {
+        black_box((self.hash[0], discriminant(&self.first), discriminant(&self.answer)));
     }
 
     fn answer_len(&self) -> u64 {
@@ -186,7 +209,14 @@ impl Table {
         let mut all = Vec::with_capacity(self.len);
         all.extend(self.entries().map(|(address, entry)| (entry.hash[0], address.until, entry)));
         all.sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| one.2.hash.cmp(&other.2.hash)));
-        all.into_iter().map(|(_, until, entry)| (until, entry))
+        // The entries now come from all over the memory. Their cache misses overlap in a group.
+        (0..all.len()).map(move |place| {
+            if place % GROUP == 0 {
+                all[place..].iter().take(GROUP).for_each(|(_, _, entry)| entry.prefetch());
+            }
+            let (_, until, entry) = all[place];
+            (until, entry)
+        })
     }
 
     /// Adds the entry of a key that the table does not have.
@@ -251,15 +281,16 @@ impl Table {
     }
 
     pub(super) fn drop_expired(&mut self, now: u64) {
+        let len_before = self.len;
+        let mut latest = None;
         while let Some(first) = self.chunks.first_entry().filter(|first| first.key().0 <= now) {
-            let (id, chunk) = first.remove_entry();
+            let ((until, _), chunk) = first.remove_entry();
+            latest = Some(until);
             self.len -= chunk.len();
-            for (address, entry) in with_addresses(id, &chunk) {
-                self.answer_bytes -= entry.answer_len();
-                if let Some(index) = &mut self.index {
-                    index.remove(entry.hash, address);
-                }
-            }
+            self.answer_bytes -= chunk.iter().map(Entry::answer_len).sum::<u64>();
+        }
+        if let (Some(until), Some(index)) = (latest, &mut self.index) {
+            index.expire(until, len_before - self.len);
         }
         while self.drop_queue.first().is_some_and(|(until, ..)| *until <= now) {
             self.drop_queue.pop_first();
@@ -304,6 +335,7 @@ impl Table {
 
     pub(super) fn check_invariants(&self) {
         let Some(index) = &self.index else { panic!("the table of a member has its index") };
+        index.check_invariants();
         assert!(index.len() == self.len, "each key expires exactly once [V7-62]");
         if let Some((address, entry)) = self.entries().next() {
             let is_due_then = self.get(entry.hash).is_some_and(|(until, _)| until == address.until);

@@ -124,6 +124,7 @@ fn request_hashes_stay_in_use_when_the_last_one_has_expired() {
         assert_eq!(Keys::load(&mut &saved[..], true).unwrap(), keys);
         for length in 0..saved.len() {
             Keys::load(&mut &saved[..length], true).unwrap_err();
+            Keys::skip(&mut &saved[..length], true).unwrap_err();
         }
     }
 }

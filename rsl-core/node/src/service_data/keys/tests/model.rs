@@ -92,6 +92,7 @@ fn compare(seed: u64, requests: u32, counts: &mut BTreeMap<String, u32>) {
     let retentions = 1 + below(4);
     let share_with_hash = below(5);
     let has_endless_keys = below(4) == 0;
+    let has_instant_keys = below(4) == 0;
 
     let mut keys = Keys::default();
     keys.build_index(seed);
@@ -120,6 +121,13 @@ fn compare(seed: u64, requests: u32, counts: &mut BTreeMap<String, u32>) {
             memory: KEY_COST * if below(300) == 0 { below(2 * max_keys) } else { max_keys },
             turned_back: keys.turned_back(),
             request: (below(4) < share_with_hash).then_some([u8::from(below(8) == 0); 32]),
+        };
+        // Only a request from the future can be applied without a retention. It expires at once.
+        let has_no_retention = has_instant_keys && below(100) == 0;
+        let key = if has_no_retention {
+            Key { retention: 0, turned_back: key.turned_back + 3, ..key }
+        } else {
+            key
         };
         let byte = [u8::from(below(8) == 0)];
         let written = time - below(3);
@@ -169,4 +177,49 @@ fn outcomes_and_saved_bytes_are_those_of_the_model() {
 #[ignore = "long: nightly"]
 fn four_million_requests_agree_with_the_model() {
     compare_seeds(200, 20_000);
+}
+
+/// Keys expire as fast as they come, in a table whose index must drop stale cells all the time. Half of the
+/// requests repeat a key that expires within a few microseconds before or after.
+#[test]
+fn in_the_steady_state_each_key_expires_at_the_moment_of_the_model() {
+    for seed in 0..6 {
+        let mut random = Prng::new(seed);
+        let mut keys = Keys::default();
+        keys.build_index(seed);
+        let mut model = Model::default();
+        let retention = 50 << random.below(5);
+        let mut time = 1 << 40;
+        let mut repeats = [0; 2];
+        for step in 0..60_000_u64 {
+            time += u64::from(random.below(10) == 0);
+            let about_now = time - 2 + random.below(5);
+            let due = model.expiries.range((about_now, [0; 2])..).next().filter(|_| step % 2 == 1);
+            let hash = due.map_or([checksum(&step.to_le_bytes()), step], |(_, hash)| *hash);
+            let retention = retention + random.below(2) * random.below(retention);
+            let key = Key { hash, retention, memory: 1 << 30, turned_back: 0, request: Some([1; 32]) };
+            let found = keys.find((key, command(&[0])), Time(time), Time(time));
+            assert_eq!(found, model.find(key, 0, time, time), "seed {seed}, step {step}");
+            if due.is_some() {
+                repeats[usize::from(found.is_some())] += 1;
+            }
+            if found.is_none() {
+                let answer = step.to_le_bytes().repeat(4);
+                let answer = Some(&answer[..random.below(32).try_into().unwrap()]);
+                keys.apply((key, command(&[0])), Time(time), answer);
+                model.remember(key, 0, time, answer);
+            }
+            if step % 5000 == 4999 {
+                keys.check_invariants();
+                let saved = keys.saved();
+                assert!(saved == model.saved(), "seed {seed}, step {step}");
+                let mut rest = &saved[..];
+                assert_eq!((Keys::skip(&mut rest, true).unwrap(), rest), (Keys::default(), &[][..]));
+            }
+            if step == 30_000 {
+                keys = keys.loaded(seed + 1);
+            }
+        }
+        assert!(repeats.iter().all(|count| *count > 500), "seed {seed}: {repeats:?}");
+    }
 }
