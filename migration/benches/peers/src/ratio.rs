@@ -10,6 +10,8 @@ const STUDENT: [f64; 30] = [
 ];
 
 /// The geometric mean of the rounds. Unlike the arithmetic one, it does not depend on who is divided by whom.
+/// The highest and the lowest fifth of the rounds are trimmed, because a stall of the machine can change a
+/// short round tenfold.
 pub struct Ratio {
     mean: f64,
     /// How far the confidence interval reaches above the mean, as a share of the mean. NaN with fewer than
@@ -20,13 +22,18 @@ pub struct Ratio {
 impl Ratio {
     /// Rounds that have failed are NaN, and do not count.
     pub fn of(rounds: impl Iterator<Item = f64>) -> Ratio {
-        let logs: Vec<f64> = rounds.map(f64::ln).filter(|log| log.is_finite()).collect();
-        let count = logs.len() as f64;
-        let mean = logs.iter().sum::<f64>() / count;
-        let variance = logs.iter().map(|log| (log - mean).powi(2)).sum::<f64>() / (count - 1.0);
-        let student =
-            logs.len().checked_sub(2).map_or(f64::NAN, |place| STUDENT[place.min(STUDENT.len() - 1)]);
-        Ratio { mean: mean.exp(), error: (student * (variance / count).sqrt()).exp_m1() }
+        let mut logs: Vec<f64> = rounds.map(f64::ln).filter(|log| log.is_finite()).collect();
+        logs.sort_by(f64::total_cmp);
+        let trimmed = logs.len() / 5;
+        let kept = &logs[trimmed..logs.len() - trimmed];
+        let [lowest, .., highest] = *kept else { return Ratio { mean: mean(kept).exp(), error: f64::NAN } };
+        // This is Yuen's standard error of a trimmed mean. The trimmed rounds count like the nearest kept one.
+        let clamped = Vec::from_iter(logs.iter().map(|log| log.clamp(lowest, highest)));
+        let center = mean(&clamped);
+        let squares: f64 = clamped.iter().map(|log| (log - center).powi(2)).sum();
+        let standard_error = (squares / (kept.len() * (kept.len() - 1)) as f64).sqrt();
+        let student = STUDENT[(kept.len() - 2).min(STUDENT.len() - 1)];
+        Ratio { mean: mean(kept).exp(), error: (student * standard_error).exp_m1() }
     }
 
     pub fn is_within(&self, share: f64) -> bool {
@@ -41,6 +48,10 @@ impl Ratio {
     pub fn interval(&self) -> [f64; 2] {
         [self.mean / (1.0 + self.error), self.mean * (1.0 + self.error)]
     }
+}
+
+fn mean(values: &[f64]) -> f64 {
+    values.iter().sum::<f64>() / values.len() as f64
 }
 
 /// Shows the mean, and the confidence interval in parentheses.

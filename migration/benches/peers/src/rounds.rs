@@ -2,7 +2,7 @@
 //!
 //! A *pass* gives one round to each row that needs one, so the rounds of a row are spread over the whole run.
 //! Rows that share a measurement share their round too. The first rounds measure everybody. Later ones measure
-//! only the two sides of each ratio that is shown and still uncertain.
+//! only the two sides of each ratio that may be shown and is still uncertain.
 
 use std::time::Instant;
 
@@ -12,6 +12,8 @@ use crate::setting::Started;
 use crate::summary::{Cell, Figure, Shown};
 use crate::{Args, fail};
 
+/// A peer within this factor of the best other may still overtake it, and then needs as many rounds.
+const CLOSE: f64 = 1.1;
 /// A peer that is slower than the best other by this factor in each of its rounds cannot be the best.
 const FAR_BEHIND: f64 = 1.5;
 /// By this factor, one round is enough.
@@ -56,15 +58,17 @@ impl Values {
         self.of([figure.ours(), cell], figure.shown).count()
     }
 
+    /// How many times as fast as `cell` rsl is. Infinite if they have no round together that has succeeded.
+    fn lead(&self, figure: &Figure, cell: Cell) -> f64 {
+        let lead = self.ratio(faster_over_slower(figure, [figure.ours(), cell]), figure.shown).mean();
+        if lead.is_nan() { f64::INFINITY } else { lead }
+    }
+
     /// All but rsl. The best comes first, and one that has failed last. They have different numbers of rounds,
     /// so their ratios to rsl decide.
     pub fn ranked(&self, figure: &Figure) -> Vec<(&'static str, Cell)> {
-        let lead = |cell| {
-            let lead = self.ratio(faster_over_slower(figure, [figure.ours(), cell]), figure.shown).mean();
-            if lead.is_nan() { f64::INFINITY } else { lead }
-        };
         let mut others = figure.cells[1..].to_vec();
-        others.sort_by(|one, other| lead(one.1).total_cmp(&lead(other.1)));
+        others.sort_by(|one, other| self.lead(figure, one.1).total_cmp(&self.lead(figure, other.1)));
         others
     }
 
@@ -102,7 +106,9 @@ impl Values {
         };
         let best = self.ranked(figure).first().map(|&(_, cell)| cell);
         let needs_round = |cell: &Cell| {
-            if [best, figure.libraft()].contains(&Some(*cell)) {
+            let is_close =
+                best.is_some_and(|best| self.lead(figure, *cell) <= CLOSE * self.lead(figure, best));
+            if is_close || Some(*cell) == figure.libraft() {
                 is_new(cell) || is_open(cell)
             } else {
                 is_new(cell) && !best.is_some_and(|best| self.is_beaten(figure, *cell, best))
@@ -130,6 +136,7 @@ impl Values {
             // The shared peers stay in the middle, so that each row has its two sides close in time.
             let place = if round.len() % 2 == 0 { 0 } else { round.len() };
             round.splice(place..place, new);
+            round.sort_by_key(|cell| cell.is_long());
             if !round.is_empty() {
                 rounds.push(round);
             }
@@ -142,10 +149,11 @@ impl Values {
     fn measure(&mut self, rounds: &[Vec<Cell>], args: &Args) {
         let mut started = Vec::from_iter(rounds.iter().flatten().map(|cell| cell.start(args)));
         started.iter_mut().flatten().for_each(Started::wait_until_ready);
-        let mut started = started.into_iter();
+        // Deleting their files keeps the disk busy, so that waits until all have been measured.
+        let mut started = started.iter_mut();
         for cells in rounds {
             let measure = |&cell: &Cell| {
-                let measured = cell.measure(started.next().flatten(), args);
+                let measured = cell.measure(started.next().and_then(Option::as_mut), args);
                 let measured = measured.inspect_err(|error| fail(format_args!("{cell:?}: {error}")));
                 (cell, measured.unwrap_or([f64::NAN; 4]))
             };

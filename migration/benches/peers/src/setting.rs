@@ -132,13 +132,14 @@ impl Started {
     }
 
     /// Lets the load begin, and returns the result.
-    pub fn finish<T: DeserializeOwned>(self) -> Result<T, Box<dyn Error>> {
-        // This closes the standard input of the process first.
-        let output = self.process.wait_with_output()?;
-        if !output.status.success() {
-            return Err(format!("the measurement ended with {}", output.status).into());
+    pub fn finish<T: DeserializeOwned>(&mut self) -> Result<T, Box<dyn Error>> {
+        drop(self.process.stdin.take());
+        let output = io::read_to_string(self.process.stdout.take().ok_or("it has finished before")?)?;
+        let status = self.process.wait()?;
+        if !status.success() {
+            return Err(format!("the measurement ended with {status}").into());
         }
-        Ok(serde_json::from_slice(&output.stdout)?)
+        Ok(serde_json::from_str(&output)?)
     }
 }
 

@@ -199,6 +199,11 @@ impl Cell {
         }
     }
 
+    /// Whether it takes seconds, however short the others are.
+    pub const fn is_long(self) -> bool {
+        matches!(self.library(), Some(Library::RslKeyed | Library::Etcd))
+    }
+
     /// `ideal` under the same load, if this is rsl with raw bytes and its defaults.
     fn ideal(self) -> Option<Cell> {
         let Cell::Load(build, setting, Library::RslAsync, inflight) = self else { return None };
@@ -224,7 +229,7 @@ impl Cell {
         setting.start(build, who, args.load(inflight, SIZE), args).ok()
     }
 
-    pub fn measure(self, started: Option<Started>, args: &Args) -> Result<[f64; 4], Box<dyn Error>> {
+    pub fn measure(self, started: Option<&mut Started>, args: &Args) -> Result<[f64; 4], Box<dyn Error>> {
         let load = |inflight| args.load(inflight, SIZE);
         let of_pause = |pause: Duration| [pause.as_secs_f64() * 1e3, f64::NAN, f64::NAN, f64::NAN];
         let sample = match self {
