@@ -196,8 +196,8 @@ fn run_with<A: Measured>(who: Library, id: u64, sets: u16, dir: &Path) -> Result
     Ok(())
 }
 
-/// The load in the steady state of the keys. They begin to expire before the clock starts, and each key in the
-/// table is replaced at least once while it runs.
+/// The load in the steady state of the keys. They begin to expire before the clock starts, and each key in
+/// the table is replaced at least once while it runs.
 fn with_expiry(load: Load) -> Load {
     Load { warm_up: load.warm_up + load.retention, duration: load.duration.max(load.retention), ..load }
 }

@@ -1,4 +1,4 @@
-// A node of libraft 0.15 with its own disk and network code, raft_uv. The first node leads and runs the clients.
+// A node of libraft 0.15 with its own disk and network code, raft_uv. The first one has the clients.
 //
 //     libraft_peer ID DIRECTORY ADDRESS_1 ADDRESS_2 ADDRESS_3 IN_FLIGHT BYTES WARM_UP_US DURATION_US
 //
@@ -101,8 +101,8 @@ static void report(uint64_t took_ns) {
     require(fflush(stdout) == 0 && !ferror(stdout), "the report");
 }
 
-// Runs each time before the loop waits. Like the tasks of the other libraries, a phase begins with all clients
-// at once, and ends when each has its last answer.
+// Runs each time before the loop waits. Like the tasks of the other libraries, a phase begins with all
+// clients at once, and ends when each has its last answer.
 static void before_waiting(uv_prepare_t *handle) {
     (void)handle;
     uint64_t elapsed = uv_hrtime() - phase_begun;

@@ -1,8 +1,8 @@
 //! Decides what the summary measures next, and keeps the results.
 //!
 //! A *pass* gives one round to each row that needs one, so the rounds of a row are spread over the whole run.
-//! Rows that share a measurement share their round too. The first rounds measure everybody. Later ones measure
-//! only the two sides of each ratio that may be shown and is still uncertain.
+//! Rows that share a measurement share their round too. The first rounds measure everybody. Later ones
+//! measure only the two sides of each ratio that may be shown and is still uncertain.
 
 use std::time::Instant;
 

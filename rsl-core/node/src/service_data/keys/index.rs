@@ -21,8 +21,8 @@ use super::Hash;
 const SHARDS: usize = 1024;
 /// The number of keys whose accesses overlap.
 pub(crate) const GROUP: usize = 32;
-/// The index tolerates one stale cell for this many live ones. So in the steady state, a shard has its turn when
-/// it has grown by half. Fewer stale cells would save memory, but the live ones would move more often.
+/// The index tolerates one stale cell for this many live ones. So in the steady state, a shard has its turn
+/// when it has grown by half. Fewer stale cells would save memory, but the live ones would move more often.
 const LIVE_PER_STALE: usize = 4;
 
 /// Where an entry is: the `place` among all entries that expire at `until`.
