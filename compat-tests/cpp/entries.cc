@@ -1,4 +1,4 @@
-// The C++ member of `cargo xtask large`, which describes its arguments and its lines.
+// The C++ member of `cargo xtask large` and `cargo xtask bulk`. The first describes its arguments and its lines.
 #include <iostream>
 #include <map>
 #include <sstream>
@@ -34,12 +34,52 @@ struct Unchecked : Entries {
     RSL_FIELDS(values)
 };
 
-template <class State> static std::uint64_t time_digest(const State& state) {
+template <class Work> static std::uint64_t microseconds_of(Work work) {
     const auto begun = std::chrono::steady_clock::now();
-    rsl::detail::Hasher hasher;
-    rsl::detail::write_value(state, hasher);
-    [[maybe_unused]] const volatile std::uint64_t digest = hasher.hash;
+    work();
     return static_cast<std::uint64_t>((std::chrono::steady_clock::now() - begun) / 1us);
+}
+
+template <class State> static std::uint64_t time_digest(const State& state) {
+    return microseconds_of([&] {
+        rsl::detail::Hasher hasher;
+        rsl::detail::write_value(state, hasher);
+        [[maybe_unused]] const volatile std::uint64_t digest = hasher.hash;
+    });
+}
+
+// C++ has no usual serializer. This is the least that one can do: each key, length and text, as it is in memory.
+static void save_plainly(const Entries& state, std::streambuf& into) {
+    for (const auto& [key, text] : state.values) {
+        const std::uint64_t head[2] = {key, text.size()};
+        into.sputn(reinterpret_cast<const char*>(head), sizeof head);
+        into.sputn(text.data(), static_cast<std::streamsize>(text.size()));
+    }
+}
+
+static void load_plainly(Entries& state, std::streambuf& from) {
+    for (std::uint64_t head[2]; from.sgetn(reinterpret_cast<char*>(head), sizeof head) == sizeof head;) {
+        std::string text(head[1], '\0');
+        from.sgetn(text.data(), static_cast<std::streamsize>(text.size()));
+        state.values.emplace_hint(state.values.end(), head[0], std::move(text));
+    }
+}
+
+// Times a save into memory or a load from there, by the state helper or plainly.
+static std::uint64_t time_bytes(const Entries& state, const std::string& verb) {
+    static std::stringbuf of_helper, plain;
+    of_helper.pubseekpos(0);
+    plain.pubseekpos(0);
+    Entries loaded;
+    const rsl::detail::Layout layout = rsl::detail::layout_of(loaded);
+    if (verb == "plain-save") return microseconds_of([&] { save_plainly(state, plain); });
+    if (verb == "plain-load") return microseconds_of([&] { load_plainly(loaded, plain); });
+    if (verb == "load") return microseconds_of([&] { rsl::detail::read_checkpoint(loaded, of_helper, layout); });
+    return microseconds_of([&] {
+        rsl::detail::NumberWriter<true> writer{&of_helper};
+        rsl::detail::write_value(state, writer);
+        std::ostream(&of_helper) << rsl::detail::encode_layout(layout);
+    });
 }
 
 template <class State> static std::uint64_t answer(const rsl::Replicated<State>& member, std::istream& words) {
@@ -55,6 +95,9 @@ template <class State> static std::uint64_t answer(const rsl::Replicated<State>&
     }
     if (verb == "read") return member.read([](const State&) { return std::uint64_t{0}; }).get();
     if (verb == "digest") return member.read_local(time_digest<State>).value();
+    if (verb == "save" || verb == "load" || verb == "plain-save" || verb == "plain-load") {
+        return member.read_local([&verb](const State& state) { return time_bytes(state, verb); }).value();
+    }
     if (verb == "run") return member.progress()->run;
     if (std::string id; verb == "lead" && words >> id) {
         member.transfer_leadership_to(id).get();

@@ -1,14 +1,24 @@
-//! A member with a large state, which `cargo xtask large` starts and drives. Its arguments are settings as
-//! `NAME=VALUE`. It reads one call per line, `TAG VERB ARGUMENTS`, and answers with the tag and the result.
+//! A member with a large state, which `cargo xtask large` and `cargo xtask bulk` start and drive. Its
+//! arguments are settings as `NAME=VALUE`. It reads one call per line, `TAG VERB ARGUMENTS`, and answers with
+//! the tag and the result.
 
+use std::any::Any;
 use std::collections::BTreeMap;
+use std::hint::black_box;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Write};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use rpds::RedBlackTreeMapSync;
-use rsl_core::replicated::{Application, Codec, Replicated, Settings, Snapshot, StateDigest, StoreResult};
+use rsl_core::replicated::{
+    Application, Codec, Position, Replicated, Settings, Snapshot, StateDigest, StoreResult, Update,
+};
+use rsl_core::types::Decree;
 use serde::{Deserialize, Serialize};
+
+const WRITE_TIMEOUT: Duration = Duration::from_secs(100);
+/// The length of a command of `burst`.
+const COMMAND_LEN: usize = 100;
 
 /// The keys that a command sets. It holds the first key and the count, followed by padding.
 fn keys_in(command: &[u8]) -> Range<u64> {
@@ -140,13 +150,84 @@ impl StateDigest for Persistent {
     }
 }
 
-fn time_digest(state: &impl Application) -> StoreResult<u64> {
+/// The microseconds that `work` takes, without the drop of its result.
+fn time<T>(work: impl FnOnce() -> StoreResult<T>) -> StoreResult<u64> {
     let begun = Instant::now();
-    state.state_digest().ok_or("it has no digest")?.digest()?;
+    let _result = black_box(work()?);
     Ok(begun.elapsed().as_micros().try_into()?)
 }
 
-async fn answer<A>(member: &Replicated<A>, verb: &str, words: &[&str]) -> StoreResult<u64>
+fn time_digest(state: &impl Application) -> StoreResult<u64> {
+    time(|| state.state_digest().ok_or("it has no digest")?.digest())
+}
+
+/// Times a save into `bytes` or a load from there, by the state helper or by `serde_json` alone.
+fn time_bytes(state: &dyn Any, verb: &str, bytes: &mut Vec<u8>) -> StoreResult<u64> {
+    let state: &Entries = state.downcast_ref().ok_or("only the plain state is timed")?;
+    if verb.ends_with("save") {
+        bytes.clear();
+    }
+    let mut loaded = Entries::default();
+    match verb {
+        "save" => time(|| Ok(state.save(bytes)?)),
+        "load" => time(|| Ok(loaded.load(&mut &bytes[..])?)),
+        "plain-save" => time(|| Ok(serde_json::to_writer(bytes, state)?)),
+        _ => time(|| Ok(serde_json::from_slice::<Entries>(bytes)?)),
+    }
+}
+
+/// Writes `count` commands that change nothing. Returns a decree from which a stream has them all.
+async fn burst<A>(member: &Replicated<A>, count: u64, writers: u64) -> StoreResult<u64>
+where
+    A: Application<Command = Vec<u8>, Answer = u64>,
+{
+    let ((), stream) = member.follow(|_| ()).await?;
+    let mut running = tokio::task::JoinSet::<StoreResult<()>>::new();
+    for writer in 0..writers {
+        let member = member.clone();
+        running.spawn(async move {
+            let mut command = vec![b'x'; COMMAND_LEN];
+            command[..16].fill(0);
+            for _ in 0..(count + writer) / writers {
+                member.write_anywhere(&command, WRITE_TIMEOUT).await?;
+            }
+            Ok(())
+        });
+    }
+    running.join_all().await.into_iter().collect::<StoreResult<()>>()?;
+    Ok(stream.position().decree.0)
+}
+
+/// The microseconds that a subscriber takes for `count` commands that are applied already.
+async fn time_backlog<A: Application>(member: &Replicated<A>, from: Decree, count: u64) -> StoreResult<u64> {
+    let begun = Instant::now();
+    let mut subscription = member.subscribe(Some(Position { decree: from, index: 0 }), |_| ());
+    for _ in 0..count {
+        if let Update::State(()) = black_box(subscription.next().await?) {
+            return Err("the backlog exceeds the setting stream_memory".into());
+        }
+    }
+    Ok(begun.elapsed().as_micros().try_into()?)
+}
+
+/// The microseconds that it takes to copy `count` commands, each into a `Vec` of its own.
+fn time_plain_backlog(count: usize) -> StoreResult<u64> {
+    let commands = vec![b'x'; count * COMMAND_LEN];
+    time(|| {
+        for command in commands.chunks(COMMAND_LEN) {
+            black_box(command.to_vec());
+        }
+        Ok(())
+    })
+}
+
+/// `saved` has the bytes of the last timed save.
+async fn answer<A>(
+    member: &Replicated<A>,
+    verb: &str,
+    words: &[&str],
+    saved: &mut Vec<u8>,
+) -> StoreResult<u64>
 where
     A: Application<Command = Vec<u8>, Answer = u64>,
 {
@@ -154,10 +235,16 @@ where
         ("write", [first, count, padding]) => {
             let mut command = [first.parse()?, count.parse()?].map(u64::to_le_bytes).concat();
             command.resize(command.len() + padding.parse::<usize>()?, 0);
-            member.write_anywhere(&command, Duration::from_secs(100)).await?
+            member.write_anywhere(&command, WRITE_TIMEOUT).await?
         }
         ("read", _) => member.read(|_| 0).await?,
         ("digest", _) => member.read_local(time_digest)??,
+        ("save" | "load" | "plain-save" | "plain-load", _) => {
+            member.read_local(|state| time_bytes(state, verb, saved))??
+        }
+        ("burst", [count, writers]) => burst(member, count.parse()?, writers.parse()?).await?,
+        ("backlog", [from, count]) => time_backlog(member, Decree(from.parse()?), count.parse()?).await?,
+        ("plain-backlog", [count]) => time_plain_backlog(count.parse()?)?,
         ("run", _) => member.watch().borrow().run,
         ("lead", [id]) => {
             member.transfer_leadership_to(id.parse()?).await.then_some(0).ok_or("it does not lead")?
@@ -172,10 +259,11 @@ fn serve<A: Application<Command = Vec<u8>, Answer = u64> + Default>() -> StoreRe
     let settings = Settings::named(std::env::args().skip(1).filter_map(pair))?;
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let member = runtime.block_on(Replicated::start(settings, A::default))?;
+    let mut saved = Vec::new();
     for line in io::stdin().lines() {
         let line = line?;
         let [tag, verb, words @ ..] = &Vec::from_iter(line.split(' '))[..] else { continue };
-        match runtime.block_on(answer(&member, verb, words)) {
+        match runtime.block_on(answer(&member, verb, words, &mut saved)) {
             Ok(value) => println!("{tag} ok {value}"),
             Err(error) => println!("{tag} unknown {error}"),
         }

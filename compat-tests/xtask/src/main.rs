@@ -131,6 +131,8 @@ enum Command {
         options: languages::SpeedArgs,
     },
     Large(languages::LargeArgs),
+    #[cfg(target_os = "linux")]
+    Bulk(languages::bulk::Args),
     /// Age a set of processes with restarts, reconnects, handovers, cancelled calls and new members, and
     /// check that nothing grows.
     Age {
@@ -220,6 +222,8 @@ fn main() -> ExitCode {
         Command::Languages { speed: false, .. } => languages::run(),
         Command::Languages { speed: true, options } => languages::speed(&options),
         Command::Large(args) => languages::large(&args),
+        #[cfg(target_os = "linux")]
+        Command::Bulk(args) => args.run().map(|()| true),
         Command::Age { percent } => languages::age(percent),
         Command::Arm => arm::run(),
         Command::Macos => Ok(macos::run()),

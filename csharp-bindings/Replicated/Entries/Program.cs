@@ -1,7 +1,8 @@
-// The C# member of `cargo xtask large`, which describes its arguments and its lines.
+// The C# member of `cargo xtask large` and `cargo xtask bulk`. The first describes its arguments and its lines.
 using System.Buffers.Binary;
 using System.Diagnostics;
 using System.Globalization;
+using System.Text.Json;
 using Rsl;
 
 using ILoggerFactory logs = LoggerFactory.Create(
@@ -46,9 +47,11 @@ static async Task<long> Answer<TState>(IReplicated<TState> member, string[] word
         case ["read"]:
             return await member.ReadAsync(_ => 0);
         case ["digest"]:
-            Stopwatch time = Stopwatch.StartNew();
-            member.ReadLocal(state => ((IDigestState)state).Digest());
-            return (long)time.Elapsed.TotalMicroseconds;
+            return member.ReadLocal(state => Timing.Of(() => ((IDigestState)state).Digest()));
+        case ["save" or "load" or "plain-save" or "plain-load"]:
+            return member.ReadLocal(state => Timing.OfBytes((Entries)(object)state, words[0]));
+        case ["allocated"]:
+            return GC.GetTotalAllocatedBytes(precise: true);
         case ["run"]:
             return (long)member.Progress.Loads;
         case ["lead", string id]:
@@ -56,6 +59,38 @@ static async Task<long> Answer<TState>(IReplicated<TState> member, string[] word
             return 0;
         default:
             throw new ArgumentException("no such call", nameof(words));
+    }
+}
+
+/// <summary>Measures in microseconds.</summary>
+internal static class Timing
+{
+    private static readonly MemoryStream Saved = new();
+
+    internal static long Of(Action work)
+    {
+        // The garbage of earlier calls is no cost of this one.
+        GC.Collect();
+        Stopwatch time = Stopwatch.StartNew();
+        work();
+        return (long)time.Elapsed.TotalMicroseconds;
+    }
+
+    /// <summary>Times a save into memory or a load from there, by the state helper or by System.Text.Json alone.</summary>
+    internal static long OfBytes(Entries state, string verb)
+    {
+        Saved.Position = 0;
+        if (verb.EndsWith("save", StringComparison.Ordinal))
+        {
+            Saved.SetLength(0);
+        }
+        return Of(verb switch
+        {
+            "save" => () => state.Save(Saved),
+            "load" => () => new Entries().Load(Saved),
+            "plain-save" => () => JsonSerializer.Serialize(Saved, state.Data),
+            _ => () => JsonSerializer.Deserialize<Dictionary<long, string>>(Saved),
+        });
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct Cluster<'a> {
     hosts: [&'a str; 3],
     /// They end before their ports are given back.
     running: Mutex<Vec<Arc<Member>>>,
-    ports: Vec<PortLease>,
+    ports: Arc<[PortLease]>,
 }
 
 impl<'a> Cluster<'a> {
@@ -50,13 +50,34 @@ impl<'a> Cluster<'a> {
         restore: Option<&Path>,
     ) -> Result<Cluster<'a>> {
         let directory = directory.to_owned();
-        let cluster =
-            Cluster { programs, directory, settings, hosts, running: Mutex::default(), ports: lease(3)? };
+        let cluster = Cluster {
+            programs,
+            directory,
+            settings,
+            hosts,
+            running: Mutex::default(),
+            ports: lease(3)?.into(),
+        };
         for id in 0..3 {
             let member = cluster.spawn(id, restore)?;
             locked(&cluster.running).push(member);
         }
         Ok(cluster)
+    }
+
+    /// The same set in another directory, for [`restart`](Self::restart). All members must have ended.
+    pub(crate) fn moved_to<'b>(&self, programs: [&'b Program; 3], directory: &Path) -> Cluster<'b>
+    where
+        'a: 'b,
+    {
+        Cluster {
+            programs,
+            directory: directory.to_owned(),
+            settings: self.settings,
+            hosts: self.hosts,
+            running: Mutex::new(self.members()),
+            ports: Arc::clone(&self.ports),
+        }
     }
 
     fn spawn(&self, id: usize, restore: Option<&Path>) -> Result<Arc<Member>> {

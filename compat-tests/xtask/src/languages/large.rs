@@ -11,6 +11,11 @@
 //! | `write FIRST COUNT PADDING`: sets so many entries, in a command with so many further bytes | the number of entries |
 //! | `read`, `lead ID` | 0 |
 //! | `digest` | the microseconds that a digest takes |
+//! | `save`, `load`: into memory, and from what the last one has saved | the same |
+//! | `plain-save`, `plain-load`: the same by the language's usual serializer | the same |
+//! | `burst COUNT WRITERS`, in Rust: writes so many commands of 100 bytes, which change nothing | their first decree |
+//! | `backlog DECREE COUNT`, in Rust: subscribes to those commands. `plain-backlog COUNT` copies as many. | microseconds |
+//! | `allocated`, in C# | the bytes that it has allocated on the managed heap |
 //! | `run` | how often it has loaded a state |
 
 use std::collections::BTreeMap;
@@ -99,9 +104,24 @@ fn processor_time(member: &Member) -> Result<f64> {
     Ok(stats.filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e9)
 }
 
+/// The highest share of a processor that a running member uses during this time.
+fn busiest(cluster: &Cluster<'_>, time: Duration) -> Result<f64> {
+    let running = Vec::from_iter(cluster.members().into_iter().filter(|member| !member.has_ended()));
+    let used = || running.iter().map(|member| processor_time(member)).collect::<Result<Vec<_>>>();
+    let before = used()?;
+    sleep(time);
+    let shares = used()?.into_iter().zip(before).map(|(now, before)| (now - before) / time.as_secs_f64());
+    Ok(shares.fold(0.0, f64::max))
+}
+
+/// Waits until the members have been idle for this time.
+pub(super) fn settle(cluster: &Cluster<'_>, time: Duration) -> Result<()> {
+    until("an idle set", || Ok(busiest(cluster, time)? < 0.05))
+}
+
 /// A filled state in a cluster whose first member leads.
-struct LargeState<'a> {
-    cluster: Cluster<'a>,
+pub(super) struct LargeState<'a> {
+    pub(super) cluster: Cluster<'a>,
     entries: u64,
     /// The memory of a member without a state, and what the state has added at the leader, in MiB.
     base_memory: f64,
@@ -110,7 +130,11 @@ struct LargeState<'a> {
 }
 
 impl<'a> LargeState<'a> {
-    fn filled(program: &'a Program, settings: &'a [&'a str], mebibytes: u64) -> Result<LargeState<'a>> {
+    pub(super) fn filled(
+        program: &'a Program,
+        settings: &'a [&'a str],
+        mebibytes: u64,
+    ) -> Result<LargeState<'a>> {
         let directory = tempfile::tempdir()?;
         let cluster = Cluster::start([program; 3], directory.path(), settings, None)?;
         let leader = &cluster.member(0);
@@ -128,18 +152,8 @@ impl<'a> LargeState<'a> {
         Ok((memory(member, name)? - self.base_memory) / self.state_memory)
     }
 
-    /// The highest share of a processor that a member uses during this time.
-    fn busiest(&self, time: Duration) -> Result<f64> {
-        let used =
-            || self.cluster.members().iter().map(|member| processor_time(member)).collect::<Result<Vec<_>>>();
-        let before = used()?;
-        sleep(time);
-        let shares = used()?.into_iter().zip(before).map(|(now, before)| (now - before) / time.as_secs_f64());
-        Ok(shares.fold(0.0, f64::max))
-    }
-
     fn settle(&self) -> Result<()> {
-        until("an idle set", || Ok(self.busiest(Duration::from_millis(1500))? < 0.05))
+        settle(&self.cluster, Duration::from_millis(1500))
     }
 
     /// Writes at a fixed rate. Returns the longest time from the moment when a write was due to its answer.
@@ -233,7 +247,8 @@ fn measure(state: &LargeState<'_>, checkpoints: u8) -> Result<String> {
     let (saved, [at_leader, at_follower]) = state.under_load(|| state.watch_checkpoints(checkpoints))?;
     let saved = saved.map_or_else(String::new, |ratio| format!("{ratio:.1}"));
     state.settle()?;
-    let mut shares = IDLE_PERIODS.into_iter().map(|time| state.busiest(time)).collect::<Result<Vec<_>>>()?;
+    let mut shares =
+        IDLE_PERIODS.into_iter().map(|time| busiest(&state.cluster, time)).collect::<Result<Vec<_>>>()?;
     shares.sort_by(f64::total_cmp);
     let idle = 100.0 * shares[shares.len() / 2];
     let most = |name| {

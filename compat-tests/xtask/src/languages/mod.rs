@@ -21,6 +21,8 @@
 //! It answers with the tag and `ok VALUE`, `refused WHY` if nothing was executed, or `unknown WHY`.
 
 mod ageing;
+#[cfg(target_os = "linux")]
+pub(crate) mod bulk;
 pub(crate) mod checked_load;
 pub(crate) mod cluster;
 pub(crate) mod guide;
@@ -59,6 +61,7 @@ pub(crate) mod store {
 }
 
 /// How the member of one language is started.
+#[derive(Clone)]
 pub(crate) struct Program {
     pub(crate) language: &'static str,
     pub(crate) words: Vec<OsString>,
@@ -165,19 +168,29 @@ pub(crate) fn speed(args: &SpeedArgs) -> Result<bool> {
     args.measure(&args.programs(&Sdk::get()?)?).map(|()| true)
 }
 
+/// The members with a large state in this `target/release`.
+fn built_entries(sdk: &Sdk, library: &Path) -> [Program; 3] {
+    [
+        Program::native("Rust", library.join("examples/entries")),
+        Program::native("C++", library.join("languages/entries")),
+        Program::built_csharp("Entries", sdk, library),
+    ]
+}
+
+/// Builds the members with a large state in C++ and C#, against the library in this directory.
+fn build_other_entries(sdk: &Sdk, library: &Path) -> Result<()> {
+    Program::cpp("entries", &Build::new(Language::Cpp(17)).arg("-O2"), library)?;
+    Program::csharp("Entries", sdk, library).map(drop)
+}
+
 /// Measures a large state in each language.
 pub(crate) fn large(args: &LargeArgs) -> Result<bool> {
     let sdk = Sdk::get()?;
-    let rust = |library: &Path| Program::native("Rust", library.join("examples/entries"));
-    let programs = if let Some(library) = &args.built {
-        let cpp = Program::native("C++", library.join("languages/entries"));
-        [rust(library), cpp, Program::built_csharp("Entries", &sdk, library)]
-    } else {
-        let library = build_rust("entries", true)?;
-        let cpp = Program::cpp("entries", &Build::new(Language::Cpp(17)).arg("-O2"), &library)?;
-        [rust(&library), cpp, Program::csharp("Entries", &sdk, &library)?]
-    };
-    args.measure(&programs).map(|()| true)
+    let library = args.built.clone().map_or_else(|| build_rust("entries", true), Ok)?;
+    if args.built.is_none() {
+        build_other_entries(&sdk, &library)?;
+    }
+    args.measure(&built_entries(&sdk, &library)).map(|()| true)
 }
 
 /// Ages a set with this percentage of the events. No member has a sanitizer or a garbage collector, whose

@@ -38,7 +38,7 @@ const OF_REPLICATED: [Step; 6] = [
 ];
 
 /// A file system in memory stands for a fast device, on which the loop writes the log itself.
-const IN_MEMORY: &str = "/dev/shm";
+pub(super) const IN_MEMORY: &str = "/dev/shm";
 /// A container often has only 64 MiB there.
 const MIN_FREE_BYTES: u64 = 4 << 30;
 
