@@ -12,6 +12,7 @@ use super::directory::Directory;
 use super::disk::{DiskFile, WAITING_REQUESTS};
 use super::guard::LegacyBarrier;
 use super::rewrite::is_made;
+use super::write_back::{SYNC_INTERVAL, WriteBack};
 use crate::engine::CheckpointInfo;
 use crate::format::{
     BodyLayout, CheckpointHeader, FileName, HeaderEncodeError, HeaderError, Promise, copy_mark,
@@ -123,11 +124,6 @@ impl From<HeaderError> for PublishError {
     }
 }
 
-/// The number of bytes written between the beginnings of two syncs. A single sync at the end would flush the
-/// whole checkpoint at once, and stall every log on the same disk.
-const SYNC_INTERVAL: u64 = 1024 * 1024;
-/// A long write is split into parts of this size, so that a sync can begin between them.
-const WRITE_LEN: usize = 256 * 1024;
 /// How many bytes at the end of a growing file may lack a successful sync: those of the running sync, and
 /// those that were written meanwhile.
 pub(super) const MAX_UNCONFIRMED: u64 = 2 * (WAITING_REQUESTS as u64 + 2) * SYNC_INTERVAL;
@@ -138,8 +134,7 @@ pub(super) struct TempFile<'a> {
     directory: &'a Directory,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
-    /// The number of bytes of the body that were written through this value.
-    written: u64,
+    write_back: WriteBack,
     /// Whether a partly received file is kept, so that an interrupted transfer can be resumed.
     is_resumable: bool,
     /// Whether the file is kept when this value is dropped, because it has its final name or is needed later.
@@ -152,33 +147,36 @@ impl<'a> TempFile<'a> {
         path: PathBuf,
         file: Arc<dyn DiskFile>,
     ) -> TempFile<'a> {
-        TempFile { directory, path, file, written: 0, is_resumable: true, is_kept_on_drop: false }
+        TempFile {
+            directory,
+            path,
+            file,
+            write_back: WriteBack::default(),
+            is_resumable: true,
+            is_kept_on_drop: false,
+        }
     }
 
     pub(super) fn new(directory: &'a Directory) -> io::Result<TempFile<'a>> {
         let (path, file) = directory.new_temp()?;
-        Ok(TempFile { directory, path, file, written: 0, is_resumable: false, is_kept_on_drop: false })
+        Ok(TempFile {
+            directory,
+            path,
+            file,
+            write_back: WriteBack::default(),
+            is_resumable: false,
+            is_kept_on_drop: false,
+        })
     }
 
-    /// Writes the bytes, and begins a sync after every [`SYNC_INTERVAL`] bytes. The writer is never more
-    /// than a few intervals ahead of the device [XFER-59].
-    fn write_at(&mut self, mut offset: u64, bytes: &[u8]) -> io::Result<()> {
-        for part in bytes.chunks(WRITE_LEN) {
-            self.file.write_at(offset, part)?;
-            offset += part.len() as u64;
-            let next_sync_at = (self.written + 1).next_multiple_of(SYNC_INTERVAL);
-            self.written += part.len() as u64;
-            if self.written >= next_sync_at {
-                self.file.begin_sync()?;
-            }
-        }
-        Ok(())
+    fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.write_back.write_at(&*self.file, offset, bytes)
     }
 
     /// Keeps a copy that has broken off, if it can be resumed. It cannot after a failed sync, because the
     /// next attempt would read the lost bytes from the cache and take them for durable [XFER-59].
     fn keep_for_resuming(mut self) {
-        let has_begun_sync = self.written >= SYNC_INTERVAL;
+        let has_begun_sync = self.write_back.has_begun_sync();
         self.is_kept_on_drop = self.is_resumable && (!has_begun_sync || self.file.sync().is_ok());
     }
 
@@ -321,7 +319,7 @@ impl UnpublishedCheckpoint {
             directory,
             path: self.path,
             file: self.file,
-            written: 0,
+            write_back: WriteBack::default(),
             is_resumable: false,
             is_kept_on_drop: false,
         }

@@ -115,6 +115,7 @@ mod tool_disk;
 pub mod tools;
 #[cfg(all(feature = "os", windows))]
 mod windows;
+mod write_back;
 
 use rsl_core_protocol::{engine, format, types, wire};
 #[cfg(feature = "os")]
@@ -165,6 +166,7 @@ pub use tool_disk::ToolDisk;
 #[cfg(all(feature = "os", unix))]
 #[doc(hidden)]
 pub use tool_disk::guarded::copy_owner;
+pub use write_back::WriteBack;
 
 #[cfg(test)]
 mod tests;

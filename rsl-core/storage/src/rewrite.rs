@@ -10,6 +10,7 @@ use super::disk::{Disk, DiskFile, OpenMode};
 use super::header_check::{different_bits, intent_mark};
 use super::history::{checksum_of, require_equal, wrong_result};
 use super::log_update::{LogUpdateError, with_members};
+use super::write_back::WriteBack;
 use crate::format::{BodyLayout, CheckpointHeader, FileName, HeaderEncodeError};
 use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, MemberSetError, ProtocolVersion};
 use crate::wire::{Checksum, EncodeError, Header, Vote, VoteContent, checksum};
@@ -61,6 +62,7 @@ impl From<EncodeError> for RewriteError {
 pub struct CheckpointRewrite {
     disk: Arc<dyn Disk>,
     file: Arc<dyn DiskFile>,
+    write_back: WriteBack,
     path: PathBuf,
     header: CheckpointHeader,
     layout: BodyLayout,
@@ -105,6 +107,7 @@ impl CheckpointRewrite {
         Ok(CheckpointRewrite {
             disk,
             file,
+            write_back: WriteBack::default(),
             path,
             header,
             layout,
@@ -143,7 +146,7 @@ impl CheckpointRewrite {
             sum.update(&self.block);
             self.block.extend_from_slice(&sum.value().to_le_bytes());
         }
-        self.file.write_at(self.size, &self.block)?;
+        self.write_back.write_at(&*self.file, self.size, &self.block)?;
         self.size += self.block.len() as u64;
         self.block.clear();
         Ok(())

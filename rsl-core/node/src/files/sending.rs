@@ -212,7 +212,7 @@ pub(super) fn send_log(
     range: Range<u64>,
     into: &mut dyn Write,
 ) -> Result<(), SendError> {
-    let mut scanner = LogScanner::within(file, range.start, range.end);
+    let mut scanner = LogScanner::within(file, range.start, range.end).without_copies();
     let mut buffer = Vec::new();
     while scanner.offset() < range.end {
         let from = scanner.offset();

@@ -18,6 +18,7 @@ mod checkpoint;
 mod defunct;
 mod journal;
 mod names;
+mod read_ahead;
 mod record;
 mod repairs;
 mod right_to_vote;
@@ -37,7 +38,8 @@ pub use names::{
     OWNER_FILE, PROMISE_FILE, RESTORING_FILE, TEMP_DIRECTORY, is_foreign,
 };
 pub use names::{copy_mark, parse_copy_mark};
-pub use record::{PAGE, Record, RecordError, RecordId, record_head, round_to_page};
+pub use read_ahead::{ReadAhead, is_zero};
+pub use record::{PAGE, PAGE_LEN, Record, RecordError, RecordId, record_head, round_to_page};
 pub use repairs::{EXECUTION_FILE, ExecutionNote, MAX_SKIPS, REPAIRS_FILE, Repair, Repairs, Unfinished};
 pub use right_to_vote::{
     DirectoryRecord, FOUNDER_FILE, Identity, IdentityError, Lineage, MemberRecord, PROGRESS_FILE, Past,

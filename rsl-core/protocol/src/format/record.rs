@@ -3,13 +3,15 @@
 use bytes::Bytes;
 
 use crate::types::Position;
-use crate::wire::codec::Reader;
+use crate::wire::codec::{CookieLimit, Reader};
 use crate::wire::message_checksum;
 use crate::wire::{DecodeError, EncodeError, Header, Message, MessageId, Prepare, RawHeader, Vote};
 
 /// Every record and checkpoint header starts at a multiple of this many bytes, whatever the sector size of
 /// the device is [STOR-9].
-pub const PAGE: u64 = 512;
+pub const PAGE: u64 = PAGE_LEN as u64;
+/// [`PAGE`] as a length in memory.
+pub const PAGE_LEN: usize = 512;
 
 /// Rounds `length` up to a multiple of the page size, using 64-bit arithmetic [HARD-37] [HARD-360].
 #[must_use]
@@ -57,13 +59,6 @@ pub enum RecordError {
     /// The checksum is correct but a field is invalid.
     #[error("the record's body does not decode: {0}")]
     Body(DecodeError),
-}
-
-/// Where a record comes from, which decides the size limits that apply to it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Source {
-    Peer,
-    OwnLog,
 }
 
 impl Record {
@@ -142,70 +137,62 @@ impl Record {
         Ok(())
     }
 
-    /// Decodes and verifies the record at the start of `bytes`, which came from a peer. The result shares
-    /// `bytes`. Bytes after the record are ignored [STOR-12].
+    /// Decodes and verifies the record at the start of `bytes`, which is from the replica's own log. The
+    /// result shares `bytes`. Bytes after the record are ignored [STOR-12].
     ///
     /// # Errors
     /// If the record is invalid, incomplete or damaged.
-    pub(crate) fn decode(bytes: &Bytes) -> Result<Record, RecordError> {
-        Record::decode_from(bytes, Source::Peer)
-    }
-
-    /// Like [`Record::decode`], but for a record from the replica's own log, in which a configuration cookie
-    /// may have any length [HARD-511].
-    ///
-    /// # Errors
-    /// As [`Record::decode`].
     pub fn decode_own(bytes: &Bytes) -> Result<Record, RecordError> {
-        Record::decode_from(bytes, Source::OwnLog)
+        let (raw, id) = record_head(bytes)?;
+        Record::decode_behind(&raw, id, bytes, CookieLimit::OwnLog)
     }
 
-    fn decode_from(bytes: &Bytes, source: Source) -> Result<Record, RecordError> {
-        let (raw, id) = record_head(bytes)?;
-        let present = bytes.len() as u64;
-        let incomplete = RecordError::Incomplete { length: raw.length, present };
-        let length = usize::try_from(raw.length).map_err(|_| incomplete.clone())?;
-        if length > bytes.len() {
-            return Err(incomplete);
-        }
-        let message = bytes.slice(..length);
-        let expected = message_checksum(&message);
+    /// Like [`Record::decode_own`], for a record whose [head](record_head) is known. In the own log, a
+    /// configuration cookie may have any length, but not in a record from a peer [HARD-511].
+    pub(super) fn decode_behind(
+        raw: &RawHeader,
+        id: RecordId,
+        bytes: &Bytes,
+        limit: CookieLimit,
+    ) -> Result<Record, RecordError> {
+        let Some(message) = usize::try_from(raw.length).ok().and_then(|length| bytes.get(..length)) else {
+            return Err(RecordError::Incomplete { length: raw.length, present: bytes.len() as u64 });
+        };
+        let expected = message_checksum(message);
         let found = raw.header.checksum;
         if expected != found {
             return Err(RecordError::BadChecksum { expected, found });
         }
-        Record::decode_body(id, raw.header, &message, source).map_err(RecordError::Body)
+        Record::decode_body(raw, id, bytes, limit).map_err(RecordError::Body)
     }
 
     /// Like [`Record::decode_own`], but does not verify the checksum, so that a tool can show a damaged
-    /// record. `message` must end where the record's length field says, and `id` and `header` are its own.
+    /// record. `message` must end where the record's length field says, and `raw` and `id` are its own.
     ///
     /// # Errors
     /// If a field after the header cannot be decoded.
-    pub fn decode_unverified(id: RecordId, header: Header, message: &Bytes) -> Result<Record, DecodeError> {
-        Record::decode_body(id, header, message, Source::OwnLog)
+    pub fn decode_unverified(raw: &RawHeader, id: RecordId, message: &Bytes) -> Result<Record, DecodeError> {
+        Record::decode_body(raw, id, message, CookieLimit::OwnLog)
     }
 
     fn decode_body(
+        raw: &RawHeader,
         id: RecordId,
-        header: Header,
-        message: &Bytes,
-        source: Source,
+        bytes: &Bytes,
+        limit: CookieLimit,
     ) -> Result<Record, DecodeError> {
+        let header = raw.header;
+        let mut reader = Reader::new(bytes);
+        reader.skip("header", header.version.base_size() as u64)?;
         match id {
-            RecordId::Vote if source == Source::OwnLog => Vote::decode_own(message).map(Record::Vote),
-            RecordId::Vote => Vote::decode(message).map(Record::Vote),
+            RecordId::Vote => Vote::decode_after(raw, reader, bytes, limit).map(Record::Vote),
             RecordId::Decision => Ok(Record::Decision(header)),
-            RecordId::Prepare => decode_prepare(header, message).map(Record::Prepare),
+            RecordId::Prepare => {
+                reader.cut(raw.length as usize);
+                Ok(Record::Prepare(Prepare { header, cookie: reader.primary_cookie(header.version)? }))
+            }
         }
     }
-}
-
-/// Decodes the Prepare in `message`, whose `header` is decoded already.
-fn decode_prepare(header: Header, message: &Bytes) -> Result<Prepare, DecodeError> {
-    let mut reader = Reader::new(message);
-    reader.take("header", header.version.base_size() as u64)?;
-    Ok(Prepare { header, cookie: reader.primary_cookie(header.version)? })
 }
 
 /// The kind of a record, from its header.

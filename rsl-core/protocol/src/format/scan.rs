@@ -5,8 +5,10 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::record::{PAGE, Record, RecordError, RecordId, record_head, round_to_page};
+use super::read_ahead::{ReadAhead, WINDOW, is_zero};
+use super::record::{PAGE, PAGE_LEN, Record, RecordError, RecordId, record_head, round_to_page};
 use crate::wire::Header;
+use crate::wire::codec::CookieLimit;
 
 /// Bytes that can be read at any offset, such as a file or a slice.
 pub trait ReadAt {
@@ -118,9 +120,6 @@ pub enum Step {
     End(LogEnd),
 }
 
-/// How many bytes are read at once.
-const WINDOW: usize = 256 * 1024;
-
 /// Reads the records of a log in order.
 #[derive(Debug)]
 pub struct LogScanner<'a, S: ?Sized> {
@@ -128,10 +127,9 @@ pub struct LogScanner<'a, S: ?Sized> {
     size: u64,
     /// The offset of the next record.
     next_offset: u64,
-    /// The bytes that were read ahead.
-    window: Vec<u8>,
-    /// The offset of `window` in the log.
-    window_offset: u64,
+    ahead: ReadAhead,
+    /// Whether the records point into the bytes that were read ahead.
+    shares_memory: bool,
     /// Whether the log file was filled with zeroes in advance. `None` counts as false until the scanner reads
     /// a linked (pipelined) vote.
     preallocated: Option<bool>,
@@ -148,8 +146,8 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
             source,
             size,
             next_offset: 0,
-            window: Vec::new(),
-            window_offset: 0,
+            ahead: ReadAhead::up_to(size),
+            shares_memory: false,
             preallocated: None,
         })
     }
@@ -162,8 +160,8 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
             source,
             size: end,
             next_offset: offset,
-            window: Vec::new(),
-            window_offset: 0,
+            ahead: ReadAhead::up_to(end),
+            shares_memory: false,
             preallocated: Some(false),
         }
     }
@@ -174,6 +172,14 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     #[must_use]
     pub const fn over_zeroes(mut self, yes: bool) -> LogScanner<'a, S> {
         self.preallocated = Some(yes);
+        self
+    }
+
+    /// Spares the copy of each record, for a caller that keeps none for long. A record then holds on to all
+    /// bytes that were read with it.
+    #[must_use]
+    pub const fn without_copies(mut self) -> LogScanner<'a, S> {
+        self.shares_memory = true;
         self
     }
 
@@ -209,6 +215,8 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
             Err(error @ RecordError::Header(_)) => return self.end_without_header(&page, error),
             Err(error) => return Err(FaultReason::Record(error)),
         };
+        // The next read can then reuse the memory.
+        drop(page);
         let padded = round_to_page(u64::from(raw.length));
         let tail = TailRecord { header: raw.header, id, length: raw.length };
         // The length is compared in 64 bits, before anything of that length is allocated [HARD-37].
@@ -216,8 +224,8 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
             return Ok(self.end(Tail::Torn(tail)));
         }
 
-        let bytes = self.read_bytes(offset, u64::from(raw.length)).map_err(FaultReason::Io)?;
-        match Record::decode_own(&bytes) {
+        let bytes = self.record_bytes(offset, raw.length).map_err(FaultReason::Io)?;
+        match Record::decode_behind(&raw, id, &bytes, CookieLimit::OwnLog) {
             Ok(record) => {
                 self.next_offset = offset + padded;
                 if matches!(&record, Record::Vote(vote) if vote.is_linked()) {
@@ -230,7 +238,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
                 if !is_last_record {
                     return Err(FaultReason::Record(error));
                 }
-                let lacks_a_page = self.is_preallocated() && bytes.chunks(page.len()).any(is_zero);
+                let lacks_a_page = self.is_preallocated() && bytes.chunks(PAGE_LEN).any(is_zero);
                 Ok(self.end(if lacks_a_page { Tail::Torn(tail) } else { Tail::Damaged(tail) }))
             }
             Err(error) => Err(FaultReason::Record(error)),
@@ -239,7 +247,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
 
     /// Decides whether `page`, which should start a record but has no header, is the end of the log or
     /// damage.
-    fn end_without_header(&self, page: &[u8], error: RecordError) -> Result<Step, FaultReason> {
+    fn end_without_header(&mut self, page: &[u8], error: RecordError) -> Result<Step, FaultReason> {
         if self.is_zero_from(self.next_offset).map_err(FaultReason::Io)? {
             Ok(self.end(Tail::Zeros))
         } else if self.is_preallocated() && is_zero(page) {
@@ -294,7 +302,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         if padded_len > self.size - offset {
             return Ok(None);
         }
-        let bytes = self.read_bytes(offset, u64::from(raw.length))?;
+        let bytes = self.record_bytes(offset, raw.length)?;
         Ok(Record::decode_own(&bytes).ok().map(|record| (record, padded_len)))
     }
 
@@ -304,44 +312,20 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
 
     /// The `length` bytes at `offset`, which must be inside the file.
     fn read_bytes(&mut self, offset: u64, length: u64) -> io::Result<Bytes> {
-        let wanted = usize::try_from(length).map_err(io::Error::other)?;
-        // An offset before the window wraps around, and so lies outside of the window too.
-        let start = usize::try_from(offset.wrapping_sub(self.window_offset)).unwrap_or(usize::MAX);
-        if let Some(bytes) = self.window.get(start..).and_then(|rest| rest.get(..wanted)) {
-            return Ok(Bytes::copy_from_slice(bytes));
-        }
-        if wanted > WINDOW {
-            let mut bytes = vec![0; wanted];
-            read_exact_at(self.source, offset, &mut bytes)?;
-            return Ok(bytes.into());
-        }
-        let read_ahead = self.size.saturating_sub(offset).min(WINDOW as u64);
-        self.window.resize(usize::try_from(read_ahead).unwrap_or(WINDOW), 0);
-        self.window_offset = offset;
-        if let Err(error) = read_exact_at(self.source, offset, &mut self.window) {
-            self.window.clear();
-            return Err(error);
-        }
-        Ok(Bytes::copy_from_slice(&self.window[..wanted]))
+        self.ahead.read(self.source, offset..offset + length)
+    }
+
+    /// Like [`read_bytes`](Self::read_bytes), for a record that the caller gets.
+    fn record_bytes(&mut self, offset: u64, length: u32) -> io::Result<Bytes> {
+        let bytes = self.read_bytes(offset, length.into())?;
+        let has_own_memory = bytes.len() > WINDOW;
+        Ok(if self.shares_memory || has_own_memory { bytes } else { Bytes::copy_from_slice(&bytes) })
     }
 
     /// Whether the log holds only zeroes from `offset` on. Also true if the log ends at `offset`.
-    fn is_zero_from(&self, mut offset: u64) -> io::Result<bool> {
-        let mut buffer = vec![0; WINDOW];
-        while offset < self.size {
-            let count = usize::try_from(self.size - offset).unwrap_or(WINDOW).min(WINDOW);
-            read_exact_at(self.source, offset, &mut buffer[..count])?;
-            if !is_zero(&buffer[..count]) {
-                return Ok(false);
-            }
-            offset += count as u64;
-        }
-        Ok(true)
+    fn is_zero_from(&mut self, offset: u64) -> io::Result<bool> {
+        self.ahead.is_zero(self.source, offset..self.size)
     }
-}
-
-fn is_zero(bytes: &[u8]) -> bool {
-    bytes.iter().all(|&byte| byte == 0)
 }
 
 /// Fills `into`, or fails with `UnexpectedEof`.

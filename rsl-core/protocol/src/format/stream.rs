@@ -3,12 +3,14 @@
 
 use std::io::{self, Read};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
-use super::record::{PAGE, Record, RecordError, record_head, round_to_page};
+use super::record::{PAGE_LEN, Record, RecordError, record_head, round_to_page};
+use crate::wire::codec::CookieLimit;
 
-/// A record's buffer grows by this many bytes at a time [HARD-360].
-const GROWTH: u64 = 64 * 1024;
+/// The greatest size of a buffer that several records share. That of a longer record grows by this many bytes at a
+/// time [HARD-360].
+const GROWTH: usize = 64 * 1024;
 
 /// Why a transfer failed. The records before the failure remain valid.
 #[derive(Debug, thiserror::Error)]
@@ -26,10 +28,13 @@ pub enum StreamError {
 }
 
 /// Reads the log records that another member sends. The buffer grows as bytes arrive, up to the maximum
-/// record size.
+/// record size. The reader needs no buffer of its own.
 #[derive(Debug)]
 pub struct RecordStream<R> {
     reader: R,
+    /// Begins with the next record. Its first `filled` bytes have arrived.
+    buffer: BytesMut,
+    filled: usize,
     /// The longest record that is accepted.
     cap: u64,
     /// The length of all complete records so far, with padding.
@@ -41,8 +46,8 @@ pub struct RecordStream<R> {
 impl<R: Read> RecordStream<R> {
     /// Creates a stream that reads log records of at most `cap` bytes from `reader`. `cap` should be well
     /// above the message limit, because legacy logs can contain larger votes [HARD-360] [HARD-558].
-    pub const fn new(reader: R, cap: u64) -> RecordStream<R> {
-        RecordStream { reader, cap, offset: 0, ended: false }
+    pub fn new(reader: R, cap: u64) -> RecordStream<R> {
+        RecordStream { reader, buffer: BytesMut::new(), filled: 0, cap, offset: 0, ended: false }
     }
 
     /// The length of all complete records so far, with padding.
@@ -65,37 +70,57 @@ impl<R: Read> RecordStream<R> {
     }
 
     fn read_record(&mut self) -> Result<Option<Record>, StreamError> {
-        let mut buffer = Vec::new();
-        self.fill(&mut buffer, PAGE)?;
-        if buffer.is_empty() {
-            return Ok(None);
+        if !self.fill(PAGE_LEN)? {
+            return if self.filled == 0 { Ok(None) } else { Err(cut_off()) };
         }
-        if (buffer.len() as u64) < PAGE {
-            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-        }
-        let page = Bytes::from(buffer);
-        let (raw, _) = record_head(&page)?;
+        let (raw, id) = record_head(&Bytes::copy_from_slice(&self.buffer[..PAGE_LEN]))?;
+        let too_long = || StreamError::TooLong(raw.length);
         if u64::from(raw.length) > self.cap {
-            return Err(StreamError::TooLong(raw.length));
+            return Err(too_long());
         }
-        let padded = round_to_page(u64::from(raw.length));
-        let mut buffer = Vec::from(page);
-        while (buffer.len() as u64) < padded {
-            let before = buffer.len() as u64;
-            let wanted = (padded - before).min(GROWTH);
-            self.fill(&mut buffer, wanted)?;
-            if (buffer.len() as u64) < before + wanted {
-                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-            }
+        let padded = usize::try_from(round_to_page(u64::from(raw.length))).map_err(|_| too_long())?;
+        if !self.fill(padded)? {
+            return Err(cut_off());
         }
-        let record = Record::decode(&buffer.into())?;
-        self.offset += padded;
+        let bytes = self.buffer.split_to(padded).freeze();
+        self.filled -= padded;
+        let record = Record::decode_behind(&raw, id, &bytes, CookieLimit::Enforced)?;
+        self.offset += padded as u64;
         Ok(Some(record))
     }
 
-    /// Reads up to `wanted` bytes, and fewer only at the end of the stream.
-    fn fill(&mut self, buffer: &mut Vec<u8>, wanted: u64) -> io::Result<()> {
-        (&mut self.reader).take(wanted).read_to_end(buffer)?;
-        Ok(())
+    /// Reads until the buffer has `wanted` bytes. Returns false if the stream ends before.
+    fn fill(&mut self, wanted: usize) -> io::Result<bool> {
+        while self.filled < wanted {
+            if self.filled == self.buffer.len() {
+                self.grow(wanted);
+            }
+            match self.reader.read(&mut self.buffer[self.filled..]) {
+                Ok(0) => return Ok(false),
+                Ok(count) => self.filled += count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(true)
     }
+
+    fn grow(&mut self, wanted: usize) {
+        if wanted > GROWTH {
+            // The buffer ends with the record. Otherwise the next one would keep all of it alive.
+            self.buffer.resize(wanted.min(self.filled + GROWTH), 0);
+            return;
+        }
+        // A short transfer gets short buffers, because its last record may be kept for long.
+        let received = usize::try_from(self.offset).unwrap_or(GROWTH);
+        let length = received.clamp(wanted, GROWTH);
+        let mut buffer = BytesMut::with_capacity(length);
+        buffer.extend_from_slice(&self.buffer);
+        buffer.resize(length, 0);
+        self.buffer = buffer;
+    }
+}
+
+fn cut_off() -> StreamError {
+    io::Error::from(io::ErrorKind::UnexpectedEof).into()
 }

@@ -49,7 +49,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Makes the readable part end at `end`, which must not be above its current end.
-    pub(super) fn cut(&mut self, end: usize) {
+    pub(crate) fn cut(&mut self, end: usize) {
         assert!(self.offset <= end && end <= self.end, "a reader can only be shortened");
         self.end = end;
     }

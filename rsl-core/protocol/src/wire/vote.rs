@@ -90,13 +90,9 @@ impl Vote {
     /// # Errors
     /// Those of [`Vote::new`], and if the header is not of version 6.
     pub fn with_link(header: Header, content: &VoteContent, link: Option<Link>) -> Result<Vote, EncodeError> {
-        if content.requests.iter().any(Bytes::is_empty) {
-            return Err(EncodeError::EmptyRequest);
-        }
         if content.reconfiguration.is_some() && !content.requests.is_empty() {
             return Err(EncodeError::RequestsInReconfiguration);
         }
-        let size = content.requests.iter().map(|request| 4 + request.len() as u64).sum();
         let head = VoteHead {
             cookie: &content.cookie,
             reconfiguration: content.reconfiguration.as_ref(),
@@ -104,16 +100,25 @@ impl Vote {
             relinquish: content.relinquish,
             link,
         };
-        head.build(header, size, |out| {
-            for request in &content.requests {
-                out.put_u32_le(length_u32("request", request.len() as u64)?);
-                out.put_slice(request);
-            }
-            u32::try_from(content.requests.len()).map_err(|_| EncodeError::TooLong {
-                what: "list of requests",
-                length: content.requests.len() as u64,
-            })
-        })
+        head.build_with(header, content.requests.iter().map(|request| &request[..]))
+    }
+
+    /// Like [`Vote::new`], for a vote that has nothing but these requests.
+    ///
+    /// # Errors
+    /// Those of [`Vote::new`].
+    pub fn of_requests<'a>(
+        header: Header,
+        requests: impl Iterator<Item = &'a [u8]> + Clone,
+    ) -> Result<Vote, EncodeError> {
+        let head = VoteHead {
+            cookie: &PrimaryCookie::new(),
+            reconfiguration: None,
+            limit: CookieLimit::Enforced,
+            relinquish: false,
+            link: None,
+        };
+        head.build_with(header, requests)
     }
 
     /// Returns a vote with the same value (requests or member set) and the same link, but with a new header.
@@ -168,7 +173,7 @@ impl Vote {
     }
 
     /// Decodes the rest of the vote in `bytes`, whose header `reader` has just read.
-    pub(super) fn decode_after(
+    pub(crate) fn decode_after(
         raw: &RawHeader,
         mut reader: Reader<'_>,
         bytes: &Bytes,
@@ -326,13 +331,13 @@ impl Vote {
 
     /// The requests in order, as borrowed slices. Unlike `requests`, this does not update a reference count
     /// for each request.
-    pub fn request_slices(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn request_slices(&self) -> impl Iterator<Item = &[u8]> + Clone {
         self.request_slices_after(0, 0)
     }
 
     /// The requests that follow the first `count` requests. `len` must be the total size of the skipped
     /// requests, which lets the skip take constant time.
-    pub fn request_slices_after(&self, count: usize, len: usize) -> impl Iterator<Item = &[u8]> {
+    pub fn request_slices_after(&self, count: usize, len: usize) -> impl Iterator<Item = &[u8]> + Clone {
         let mut remaining = &self.0.encoded[self.0.requests_offset + 4 * count + len..];
         std::iter::from_fn(move || {
             let (length, after) = remaining.split_first_chunk::<4>()?;
@@ -425,6 +430,27 @@ struct VoteHead<'a> {
 }
 
 impl VoteHead<'_> {
+    /// Encodes the vote with these requests.
+    fn build_with<'a>(
+        self,
+        header: Header,
+        requests: impl Iterator<Item = &'a [u8]> + Clone,
+    ) -> Result<Vote, EncodeError> {
+        if requests.clone().any(<[u8]>::is_empty) {
+            return Err(EncodeError::EmptyRequest);
+        }
+        let size = requests.clone().map(|request| 4 + request.len() as u64).sum();
+        self.build(header, size, |out| {
+            let mut count = 0;
+            for request in requests {
+                out.put_u32_le(length_u32("request", request.len() as u64)?);
+                out.put_slice(request);
+                count += 1;
+            }
+            length_u32("list of requests", count)
+        })
+    }
+
     /// Encodes a vote. The callback `requests` must append `size` bytes of requests and return the request
     /// count. The cookie's size is limited only by the message's length field [HARD-28].
     fn build(

@@ -21,8 +21,6 @@ use crate::wire::Message;
 
 /// Fetched log records are passed to the engine in chunks of about this many bytes.
 const CHUNK_LEN: u64 = 1 << 20;
-/// The decoders read in small pieces, and each read of the socket is a system call.
-const RECEIVE_BUFFER: usize = 64 << 10;
 /// A transfer pauses while this many bytes of received log records are waiting to be written to disk. It
 /// checks again after each `BACKPRESSURE_POLL_INTERVAL`.
 const MAX_UNWRITTEN: u64 = 32 << 20;
@@ -195,7 +193,7 @@ impl Transfer<'_> {
         self.shared.mailbox.event(Event::SourceSilent(self.fetch));
     }
 
-    fn open(&self, request: &Message) -> Result<io::BufReader<LearnStream>, LearnError> {
+    fn open(&self, request: &Message) -> Result<LearnStream, LearnError> {
         let tls = &self.shared.tls;
         let lanes = self.lanes.as_deref();
         let timeouts = self.shared.learn_timeouts();
@@ -207,11 +205,10 @@ impl Transfer<'_> {
         }
 
         let stream = opened?;
-        let stream = match self.member {
-            Some(member) if tls.checks_members() => stream.of_member(self.from, member)?,
-            _ => stream,
-        };
-        Ok(io::BufReader::with_capacity(RECEIVE_BUFFER, stream))
+        match self.member {
+            Some(member) if tls.checks_members() => stream.of_member(self.from, member),
+            _ => Ok(stream),
+        }
     }
 
     /// Passes the log records of a `FetchVotes` stream to the engine, and stops at the first error [XFER-22].
@@ -253,7 +250,7 @@ impl Transfer<'_> {
         if !records.is_empty() {
             self.deliver(records);
         }
-        if source.get_ref().has_timed_out() {
+        if source.has_timed_out() {
             self.report_timeout();
         }
         FetchOutcome::VotesEnded { empty: seems_source_empty }
@@ -283,7 +280,7 @@ impl Transfer<'_> {
         match copy(&mut stream) {
             Ok(info) => FetchOutcome::CheckpointCopied { decree: info.decree, size: info.size },
             Err(error) => {
-                if stream.get_ref().has_timed_out() {
+                if stream.has_timed_out() {
                     self.report_timeout();
                 }
                 failed(&error)

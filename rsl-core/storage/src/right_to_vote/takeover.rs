@@ -223,7 +223,7 @@ fn find_foreign_ballot(disk: &dyn Disk, dir: &Path, listing: &Listing) -> Option
 
     let mut logs = listing.logs.iter().map(|log| FileName::Log(*log));
     let newest_log = open(logs.rfind(|log| listing.size(*log) > 0)?)?;
-    let mut scanner = LogScanner::new(&*newest_log).ok()?;
+    let mut scanner = LogScanner::new(&*newest_log).ok()?.without_copies();
     while let Step::Record { record, .. } = scanner.step().ok()? {
         let ballot = record.position().ballot;
         if ballot.id > highest_known {

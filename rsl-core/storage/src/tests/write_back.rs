@@ -110,3 +110,19 @@ fn a_resumed_copy_does_not_trust_the_last_syncs_of_a_killed_one() {
     directory.copy_resumably(SOURCE, request, &mut preamble.as_slice().chain(&file[3 * MIB..])).unwrap();
     assert!(disk.after_power_failure(|_, _| 0).get(&path("9.codex")) == Some(file));
 }
+
+/// The writers of the tools begin their syncs early too [XFER-59].
+#[test]
+fn a_failed_sync_in_the_background_fails_a_backup() {
+    let (file, _) = source_file();
+    for (broken_at, is_written) in [(MIB, true), (2 * MIB, false), (3 * MIB, false)] {
+        let disk = disk();
+        let shared: std::sync::Arc<dyn Disk> = std::sync::Arc::new(disk.clone());
+        let target = path("backup");
+        let backup =
+            crate::tools::BackupFile { disk: &shared, path: &target, random: 0, protect: &|_, _| Ok(()) };
+        let written = backup.write_checkpoint(&mut Breaking::new(&file, &disk, broken_at));
+        assert_eq!(written.is_ok(), is_written, "{broken_at}");
+        assert!(disk.after_power_failure(|_, _| 0).get(&target).as_ref() == is_written.then_some(&file));
+    }
+}

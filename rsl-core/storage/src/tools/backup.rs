@@ -9,11 +9,14 @@ use crate::directory::parent;
 use crate::format::CheckpointHeader;
 use crate::rewrite::publish;
 use crate::types::{Decree, MemberSet, ProtocolVersion};
-use crate::{CheckpointReader, CheckpointRewrite, Disk, DiskFile, OpenMode, made_header};
+use crate::{CheckpointReader, CheckpointRewrite, Disk, DiskFile, OpenMode, WriteBack, made_header};
 
 /// The member id in the header of a backup from `rsl backup --unchecked`. The mark uses an existing field, so
 /// that every release can restore the file.
 const UNCHECKED_MARK: &str = "RSLunchecked";
+
+/// How many bytes of a checkpoint are received at a time.
+const PIECE_LEN: u32 = 256 << 10;
 
 /// Whether `rsl backup --unchecked` has written the file with this header [XFER-57].
 #[must_use]
@@ -61,10 +64,11 @@ impl BackupFile<'_> {
     /// When the checkpoint is incomplete or damaged, or cannot be written. Any earlier backup is then kept.
     pub fn write_checkpoint(self, checkpoint: &mut dyn Read) -> io::Result<Decree> {
         self.replace(|file, _| {
-            let mut piece = Vec::new();
+            let mut piece = Vec::with_capacity(PIECE_LEN as usize);
+            let mut write_back = WriteBack::default();
             let mut offset = 0;
-            while checkpoint.take(1 << 20).read_to_end(&mut piece)? > 0 {
-                file.write_at(offset, &piece)?;
+            while checkpoint.take(PIECE_LEN.into()).read_to_end(&mut piece)? > 0 {
+                write_back.write_at(file, offset, &piece)?;
                 offset += piece.len() as u64;
                 piece.clear();
             }

@@ -69,23 +69,37 @@ pub(super) struct Cut {
     pub(super) unproved: Vec<Vote>,
 }
 
+/// What a restore keeps of one decree. A membership change has no requests.
+pub(super) struct Kept<'a> {
+    vote: &'a Vote,
+    /// How many of the vote's requests are kept.
+    count: u32,
+    /// A request that follows them, and only carries the time of their batch.
+    alarm: Option<Bytes>,
+}
+
+impl Kept<'_> {
+    pub(super) fn decree(&self) -> Decree {
+        self.vote.decree()
+    }
+
+    pub(super) fn requests(&self) -> impl Iterator<Item = &[u8]> + Clone {
+        self.vote.request_slices().take(self.count as usize).chain(self.alarm.as_deref())
+    }
+}
+
 impl LogsAfter {
     /// Whether the service is a `Replicated`. Only the state of such a service has a timestamp.
     pub(super) const fn is_replicated_service(&self) -> bool {
         self.time.is_some()
     }
 
-    /// Calls `keep` with each decree to restore and that decree's requests. A membership change has no
-    /// requests.
+    /// Calls `keep` with each decree to restore.
     ///
     /// # Errors
     /// When the logs do not cover all decrees from the backup to `until`. The caller must then discard the
     /// requests passed to `keep`.
-    pub(super) fn walk(
-        &self,
-        until: Until,
-        keep: &mut dyn FnMut(Decree, Vec<Bytes>),
-    ) -> Result<Cut, BackupError> {
+    pub(super) fn walk(&self, until: Until, keep: &mut dyn FnMut(Kept<'_>)) -> Result<Cut, BackupError> {
         let limit = self.last_needed(until)?;
         let mut cut =
             Cut { position: CommandPosition::after(self.backup), cookie: None, unproved: Vec::new() };
@@ -103,7 +117,7 @@ impl LogsAfter {
             if is_past_cut {
                 return;
             }
-            let mut requests: Vec<Bytes> = vote.requests().collect();
+            let mut kept = Kept { vote, count: vote.request_count(), alarm: None };
             cut.position = CommandPosition::after(vote.decree());
             last_request_count = vote.request_count();
             if let Until::Position(position) = until
@@ -111,18 +125,18 @@ impl LogsAfter {
                 && position.index < last_request_count
             {
                 cut.position = position;
-                requests.truncate(position.index as usize);
+                kept.count = position.index;
                 // Preserve the batch's timestamp by appending a request that carries nothing else. The kept
                 // requests were applied with that timestamp, but the request that supplied it may just have
                 // been dropped.
                 if time > 0 {
-                    requests.push((self.timekeeping.alarm)(time));
+                    kept.alarm = Some((self.timekeeping.alarm)(time));
                 }
             }
             if let Some(members) = vote.reconfiguration() {
                 cut.cookie = Some(members.cookie.clone());
             }
-            keep(vote.decree(), requests);
+            keep(kept);
         });
 
         // Check that the logs have reached the requested cut.

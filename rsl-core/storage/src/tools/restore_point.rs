@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::chosen::{ChosenVotes, read_chosen};
-use super::cut::{Cut, LogsAfter, Timekeeping, Until};
+use super::cut::{Cut, Kept, LogsAfter, Timekeeping, Until};
 use super::foreign::contradiction;
 use super::restore::{BackupError, failed, open_backup, restored_members};
 use super::restore_targets::{RestoreTargets, Source};
@@ -29,7 +29,7 @@ use crate::types::{Ballot, CommandPosition, Decree, DirectoryId, MemberId, Membe
 use crate::wire::{Checksum, EncodeError, Header, Vote, VoteContent, checksum};
 use crate::{
     CheckpointReader, CheckpointRewrite, Directory, Disk, DiskFile, Listing, OpenMode, RewriteError,
-    difference, read_record, read_repairs,
+    WriteBack, difference, read_record, read_repairs,
 };
 
 /// The number of bytes of the log that are written at a time.
@@ -144,9 +144,9 @@ impl RestorePoint {
         // This pass only finds the cut and a checksum of the requests. `write_log` reads them again.
         let mut requests_checksum = Checksum::new();
         let mut first_requests = None;
-        let mut keep = |decree, requests: Vec<Bytes>| {
-            add_to_checksum(&mut requests_checksum, decree, &requests);
-            first_requests.get_or_insert(requests);
+        let mut keep = |kept: Kept<'_>| {
+            add_to_checksum(&mut requests_checksum, kept.decree(), kept.requests());
+            first_requests.get_or_insert_with(|| kept.requests().map(Bytes::copy_from_slice).collect());
         };
         let cut = logs.walk(until, &mut keep)?;
         let repairs = skipped_commands(&logs, cut.position)?;
@@ -236,8 +236,8 @@ impl RestorePoint {
         let mut header = changed_header(&self.header, same_version, member.members.clone())?;
         let votes = NewVotes::after(&header);
         // The checkpoint's header must store the first vote of the new log as its next vote.
-        let first_vote = match self.first_requests.clone() {
-            Some(requests) => votes.with_requests(header.executed.next(), requests),
+        let first_vote = match &self.first_requests {
+            Some(requests) => votes.with_requests(header.executed.next(), requests.iter().map(|it| &it[..])),
             None => votes.reconfiguration(header.executed.next(), member.members),
         };
         header.next_vote = first_vote.map_err(RewriteError::from)?;
@@ -315,10 +315,10 @@ impl RestorePoint {
         // `walk` cannot be stopped, so the first write error is kept, and the later decrees are ignored.
         let mut write_result = Ok(());
         let mut last_decree = self.header.executed;
-        let mut append = |decree, requests| {
+        let mut append = |kept: Kept<'_>| {
             if write_result.is_ok() {
-                write_result = log.append_vote(votes.with_requests(decree, requests));
-                last_decree = decree;
+                write_result = log.append_vote(votes.with_requests(kept.decree(), kept.requests()));
+                last_decree = kept.decree();
             }
         };
         self.logs.walk(Until::Position(self.cut()), &mut append)?;
@@ -337,7 +337,7 @@ impl RestorePoint {
     fn check_log(&self, new_dir: &Path, change_decree: Decree) -> io::Result<()> {
         let mut requests_checksum = Checksum::new();
         let end = read_chosen(&self.logs.disk, new_dir, self.header.executed, change_decree, &mut |vote| {
-            add_to_checksum(&mut requests_checksum, vote.decree(), &vote.requests().collect::<Vec<_>>());
+            add_to_checksum(&mut requests_checksum, vote.decree(), vote.request_slices());
         });
         require_equal("the last chosen decree", end.last, change_decree)?;
         require_equal("the checksum of the requests", requests_checksum.value(), self.requests_checksum)
@@ -399,9 +399,9 @@ fn skipped_commands(logs: &LogsAfter, cut: CommandPosition) -> Result<Repairs, B
     Ok(repairs)
 }
 
-fn add_to_checksum(requests_checksum: &mut Checksum, decree: Decree, requests: &[Bytes]) {
+fn add_to_checksum<'a>(sum: &mut Checksum, decree: Decree, requests: impl Iterator<Item = &'a [u8]>) {
     for request in requests {
-        requests_checksum.update([decree.0, checksum(request)].map(u64::to_le_bytes).as_flattened());
+        sum.update([decree.0, checksum(request)].map(u64::to_le_bytes).as_flattened());
     }
 }
 
@@ -430,8 +430,12 @@ impl NewVotes {
         Header { decree, ..self.template }
     }
 
-    fn with_requests(&self, decree: Decree, requests: Vec<Bytes>) -> Result<Vote, EncodeError> {
-        Vote::new(self.header(decree), &VoteContent { requests, ..VoteContent::default() })
+    fn with_requests<'a>(
+        &self,
+        decree: Decree,
+        requests: impl Iterator<Item = &'a [u8]> + Clone,
+    ) -> Result<Vote, EncodeError> {
+        Vote::of_requests(self.header(decree), requests)
     }
 
     fn reconfiguration(&self, decree: Decree, members: &MemberSet) -> Result<Vote, EncodeError> {
@@ -440,9 +444,10 @@ impl NewVotes {
     }
 }
 
-/// A log file that is written from its beginning, and synced once.
+/// A log file that is written from its beginning.
 struct NewLog {
     file: Arc<dyn DiskFile>,
+    write_back: WriteBack,
     written: u64,
     buffer: Vec<u8>,
 }
@@ -450,7 +455,7 @@ struct NewLog {
 impl NewLog {
     fn create(disk: &dyn Disk, path: &Path) -> io::Result<NewLog> {
         let file = disk.open(path, OpenMode::Create)?;
-        Ok(NewLog { file, written: 0, buffer: Vec::new() })
+        Ok(NewLog { file, write_back: WriteBack::default(), written: 0, buffer: Vec::new() })
     }
 
     fn append_vote(&mut self, vote: Result<Vote, EncodeError>) -> io::Result<()> {
@@ -463,7 +468,7 @@ impl NewLog {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.file.write_at(self.written, &self.buffer)?;
+        self.write_back.write_at(&*self.file, self.written, &self.buffer)?;
         self.written += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())

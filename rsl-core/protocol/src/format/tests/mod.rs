@@ -12,6 +12,12 @@ use crate::types::{
 use crate::wire::{Header, Prepare, PrimaryCookie, Vote, VoteContent, checksum};
 
 mod examples;
+mod reads;
+
+fn decode_from_peer(bytes: &Bytes) -> Result<Record, RecordError> {
+    let (raw, id) = record_head(bytes)?;
+    Record::decode_behind(&raw, id, bytes, crate::wire::codec::CookieLimit::Enforced)
+}
 
 fn member(id: &str) -> MemberId {
     id.parse().unwrap()
@@ -71,7 +77,7 @@ fn records_come_back() {
         assert_eq!(bytes.len() as u64, record.padded_len());
         assert_eq!(bytes.len() as u64, round_to_page(record.encoded_len()));
         assert!(bytes[record.encode().unwrap().len()..].iter().all(|&byte| byte == 0));
-        let decoded = Record::decode(&bytes.clone().into()).unwrap();
+        let decoded = decode_from_peer(&bytes.clone().into()).unwrap();
         assert_eq!(decoded, as_read(&record));
         assert_eq!(decoded, Record::decode_own(&bytes.into()).unwrap());
         assert_eq!(decoded.encode().unwrap(), record.encode().unwrap());
@@ -81,7 +87,7 @@ fn records_come_back() {
     bytes[20 + 40] = 0xAA;
     let sum = crate::wire::message_checksum(&bytes);
     bytes[6..14].copy_from_slice(&sum.to_le_bytes());
-    let dirty = Record::decode(&bytes.clone().into()).unwrap();
+    let dirty = decode_from_peer(&bytes.clone().into()).unwrap();
     assert_eq!(dirty.encode().unwrap(), bytes);
 }
 
@@ -99,7 +105,7 @@ fn pages() {
 fn other_bytes_are_no_records() {
     use crate::wire::{DecodeError, Message};
     let good = vote(ProtocolVersion::V4, 7, 700).encoded().to_vec();
-    let decode = |bytes: Vec<u8>| Record::decode(&bytes.into()).unwrap_err();
+    let decode = |bytes: Vec<u8>| decode_from_peer(&bytes.into()).unwrap_err();
     for id in [0, 2, 4, 5, 6, 7, 8, 9, 11, 12, 13, 14, 15, 999_u16] {
         let mut bytes = good.clone();
         bytes[18..20].copy_from_slice(&id.to_le_bytes());
@@ -136,7 +142,7 @@ fn the_own_log_may_hold_longer_cookies() {
     let sum = crate::wire::message_checksum(&bytes);
     bytes[6..14].copy_from_slice(&sum.to_le_bytes());
     let bytes = Bytes::from(bytes);
-    assert!(matches!(Record::decode(&bytes), Err(RecordError::Body(_))));
+    assert!(matches!(decode_from_peer(&bytes), Err(RecordError::Body(_))));
     let Record::Vote(vote) = Record::decode_own(&bytes).unwrap() else { panic!("a vote") };
     assert_eq!(vote.reconfiguration().unwrap().cookie.len(), 9000);
     // It survives being a checkpoint's configuration and next vote.

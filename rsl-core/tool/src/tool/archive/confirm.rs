@@ -1,7 +1,7 @@
 //! Asks the source of a copied state whether that state has matched the set's digest [V7-58].
 
 use std::collections::BTreeMap;
-use std::io::{self, BufReader};
+use std::io;
 use std::time::{Duration, Instant};
 
 use rsl_core::types::{Decree, SetId};
@@ -110,7 +110,7 @@ fn waiting_for(store: &Store, member: &Member) -> Vec<Base> {
 /// vote only with the next one.
 fn has_command(member: &Member, set: SetId, after: Decree, last: Decree) -> Option<bool> {
     let stream = open(member, set, Message::FetchVotes, after.next()).ok()?;
-    let mut records = RecordStream::new(BufReader::new(stream), u32::MAX.into());
+    let mut records = RecordStream::new(stream, u32::MAX.into());
     let mut reached = after;
     while let Some(record) = records.next_record().ok()? {
         let Record::Vote(vote) = record else { continue };

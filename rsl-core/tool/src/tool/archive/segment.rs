@@ -1,13 +1,14 @@
 //! The format of a segment: a header, and then one chosen vote for each decree (docs/spec/archive.md).
 
 use std::fmt::Display;
-use std::io::{self, BufReader, Read};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::{Buf as _, BufMut as _};
 use rsl_core::types::{Decree, SetId};
 use rsl_core_node::replicated::Time;
+use rsl_core_protocol::format::{ReadAhead, is_zero, read_exact_at};
 use rsl_core_protocol::wire::{Vote, checksum};
 use rsl_core_storage::{Disk, DiskFile, OpenMode};
 
@@ -105,20 +106,6 @@ impl Entry {
     }
 }
 
-/// Reads a file up to the size that it had when it was opened, because the archiver may be appending.
-struct Snapshot {
-    file: Arc<dyn DiskFile>,
-    offset: u64,
-}
-
-impl Read for Snapshot {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.read_at(self.offset, into)?;
-        self.offset += count as u64;
-        Ok(count)
-    }
-}
-
 /// Why a segment cannot be read further.
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
@@ -140,10 +127,12 @@ impl From<Fault> for String {
     }
 }
 
-/// Reads the entries of a segment in order.
+/// Reads the entries of a segment in order. Their votes point into the piece of the file that was read.
 pub(super) struct Reader {
     pub(super) header: Header,
-    stream: BufReader<io::Take<Snapshot>>,
+    file: Arc<dyn DiskFile>,
+    ahead: ReadAhead,
+    /// The size that the file had when it was opened. The archiver may be appending.
     size: u64,
     /// The offset and the decree of the next entry.
     offset: u64,
@@ -159,9 +148,8 @@ impl Reader {
         };
         let file = disk.open(&dir.join(&name), OpenMode::Read).map_err(failed)?;
         let size = file.size().map_err(failed)?;
-        let mut stream = Snapshot { file, offset: 0 }.take(size);
         let mut bytes = [0; HEADER_LEN];
-        stream.read_exact(&mut bytes).map_err(failed)?;
+        read_exact_at(&*file, 0, &mut bytes).map_err(failed)?;
         let header = Header::decode(&bytes).ok_or_else(|| Fault::damage(first, "its header is damaged"))?;
         if header.first != first {
             return Err(Fault::damage(
@@ -169,8 +157,14 @@ impl Reader {
                 format_args!("it has the contents of {}", segment_name(header.first)),
             ));
         }
-        let stream = BufReader::with_capacity(64 << 10, stream);
-        Ok(Reader { header, stream, size, offset: HEADER_LEN as u64, decree: first })
+        Ok(Reader {
+            header,
+            file,
+            ahead: ReadAhead::up_to(size),
+            size,
+            offset: HEADER_LEN as u64,
+            decree: first,
+        })
     }
 
     /// The part that has been read.
@@ -189,23 +183,26 @@ impl Reader {
     }
 
     fn read_entry(&mut self) -> io::Result<Option<Entry>> {
-        let Some(remaining) = (self.size - self.offset).checked_sub(HEAD_LEN as u64) else { return Ok(None) };
-        let mut head = [0; HEAD_LEN];
-        self.stream.read_exact(&mut head)?;
-        let Some(mut fields) = verified(&head).filter(|_| head != [0; HEAD_LEN]) else {
-            return self.end_at_damage(&head);
-        };
-        let len = fields.get_u32_le();
-        let received = Time(fields.get_u64_le());
-        if u64::from(len) > remaining {
+        let body_start = self.offset + HEAD_LEN as u64;
+        if body_start > self.size {
             return Ok(None);
         }
-        let mut bytes = vec![0; len as usize];
-        self.stream.read_exact(&mut bytes)?;
-        if checksum(&bytes) != fields.get_u64_le() {
-            return self.end_at_damage(&bytes);
+        let head = self.ahead.read(&*self.file, self.offset..body_start)?;
+        let Some(mut fields) = verified(&head).filter(|_| !is_zero(&head)) else {
+            return self.end_at_damage(&head, body_start);
+        };
+        let end = body_start + u64::from(fields.get_u32_le());
+        let received = Time(fields.get_u64_le());
+        let expected = fields.get_u64_le();
+        if end > self.size {
+            return Ok(None);
         }
-        let bytes = Bytes::from(bytes);
+        // The next read can then reuse the memory.
+        drop(head);
+        let bytes = self.ahead.read(&*self.file, body_start..end)?;
+        if checksum(&bytes) != expected {
+            return self.end_at_damage(&bytes, end);
+        }
         let vote = Vote::decode_own(&bytes).map_err(io::Error::other)?;
         let caught_up = match bytes[vote.encoded().len()..].split_first_chunk() {
             Some((time, [CAUGHT_UP, ..])) => Some(Time(u64::from_le_bytes(*time))),
@@ -214,23 +211,15 @@ impl Reader {
         if vote.decree() != self.decree {
             return Err(io::Error::other(format!("the entry has decree {}", vote.decree())));
         }
-        self.offset += HEAD_LEN as u64 + u64::from(len);
+        self.offset = end;
         self.decree = self.decree.next();
         Ok(Some(Entry { received, caught_up, vote }))
     }
 
     /// After a power failure, some file systems show zeroes in place of the last writes. Any other wrong
-    /// `bytes` are damage.
-    fn end_at_damage(&mut self, bytes: &[u8]) -> io::Result<Option<Entry>> {
-        let damaged = || Err(io::Error::other("the entry is damaged"));
-        if bytes.last() != Some(&0) {
-            return damaged();
-        }
-        for byte in (&mut self.stream).bytes() {
-            if byte? != 0 {
-                return damaged();
-            }
-        }
-        Ok(None)
+    /// `bytes`, which end at the offset `end`, are damage.
+    fn end_at_damage(&mut self, bytes: &[u8], end: u64) -> io::Result<Option<Entry>> {
+        let is_interrupted = bytes.last() == Some(&0) && self.ahead.is_zero(&*self.file, end..self.size)?;
+        if is_interrupted { Ok(None) } else { Err(io::Error::other("the entry is damaged")) }
     }
 }

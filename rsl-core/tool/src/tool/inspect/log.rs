@@ -1,27 +1,27 @@
 //! Iterates over a whole log file, even a damaged one. Yields every record and every range of bytes
-//! that is not a record, with one record in memory at a time.
+//! that is not a record, with one piece of the file in memory at a time.
 //!
 //! Unlike a replica, it continues at the next intact record after damage, so that an operator sees
 //! everything.
 
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use rsl_core_protocol::format::{self, PAGE, RecordId, record_head, round_to_page};
-use rsl_core_protocol::wire::{
-    CHECKSUM_FROM, Checksum, DecodeError, MessageId, RawHeader, Vote, string_id_fields,
+use rsl_core_protocol::format::{
+    self, PAGE, PAGE_LEN, ReadAhead, RecordId, is_zero, record_head, round_to_page,
 };
+use rsl_core_protocol::wire::{
+    CHECKSUM_FROM, Checksum, DecodeError, MessageId, RawHeader, Vote, message_checksum, string_id_fields,
+};
+use rsl_core_storage::{Disk as _, DiskFile, OpenMode, ToolDisk};
 
 /// Records longer than this many bytes are checksummed but not decoded.
 const MAX_DECODED_LEN: u64 = 256 << 20;
 /// The read size in bytes for long ranges. A multiple of [`PAGE`].
 const READ_SIZE: u64 = 1 << 20;
-/// [`PAGE`] as a `usize`.
-const PAGE_LEN: usize = 512;
-const _: () = assert!(PAGE_LEN as u64 == PAGE);
 
 /// A contiguous range of a log file.
 #[derive(Debug)]
@@ -136,11 +136,20 @@ impl ChecksumState {
 }
 
 /// The entries of a log file, in order.
-#[derive(Debug)]
 pub struct LogWalker {
-    file: File,
+    file: Arc<dyn DiskFile>,
+    ahead: ReadAhead,
     size: u64,
     offset: u64,
+}
+
+impl std::fmt::Debug for LogWalker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LogWalker")
+            .field("size", &self.size)
+            .field("offset", &self.offset)
+            .finish_non_exhaustive()
+    }
 }
 
 impl LogWalker {
@@ -149,9 +158,12 @@ impl LogWalker {
     /// # Errors
     /// When the file cannot be opened.
     pub fn open(path: &Path) -> io::Result<LogWalker> {
-        let file = File::open(path)?;
-        let size = file.metadata()?.len();
-        Ok(LogWalker { file, size, offset: 0 })
+        LogWalker::new(ToolDisk::InPlace.open(path, OpenMode::Read)?)
+    }
+
+    fn new(file: Arc<dyn DiskFile>) -> io::Result<LogWalker> {
+        let size = file.size()?;
+        Ok(LogWalker { file, ahead: ReadAhead::up_to(size), size, offset: 0 })
     }
 
     /// Size of the file in bytes.
@@ -161,11 +173,7 @@ impl LogWalker {
     }
 
     fn read(&mut self, range: Range<u64>) -> io::Result<Bytes> {
-        let length = usize::try_from(range.end - range.start).map_err(io::Error::other)?;
-        let mut bytes = vec![0; length];
-        self.file.seek(SeekFrom::Start(range.start))?;
-        self.file.read_exact(&mut bytes)?;
-        Ok(bytes.into())
+        self.ahead.read(&*self.file, range)
     }
 
     fn entry(&mut self) -> io::Result<Option<Entry>> {
@@ -190,7 +198,7 @@ impl LogWalker {
             Ok(raw) => raw,
             Err(error) => {
                 let end = self.next_record(offset + PAGE)?;
-                let zero = self.range_is_zero(offset..end)?;
+                let zero = self.ahead.is_zero(&*self.file, offset..end)?;
                 return Ok((end, if zero { Found::Zeros } else { Found::Garbage { error } }));
             }
         };
@@ -198,63 +206,36 @@ impl LogWalker {
         if needed > bytes_to_end {
             return Ok((self.next_record(offset + PAGE)?, Found::Torn { raw, needed }));
         }
-        let record = self.record(offset, raw)?;
+        let version = Vote::version_number(&page, &raw.header);
+        // The next read can then reuse the memory.
+        drop(page);
+        let record = self.record(offset, raw, version)?;
         Ok((offset + needed, Found::Record(Box::new(record))))
     }
 
     /// Parses the record at `offset`, which must lie entirely within the file.
-    fn record(&mut self, offset: u64, raw: RawHeader) -> io::Result<Record> {
+    fn record(&mut self, offset: u64, raw: RawHeader, version: u16) -> io::Result<Record> {
         let end = offset + u64::from(raw.length);
-        let padding_zero = self.range_is_zero(end..offset + round_to_page(raw.length.into()))?;
-        let version = Vote::version_number(&self.read(offset..offset + PAGE)?, &raw.header);
-        if u64::from(raw.length) > MAX_DECODED_LEN {
-            let computed = self.checksum(offset + CHECKSUM_FROM as u64..end)?;
-            let checksum = ChecksumState::of(raw.header.checksum, computed);
-            return Ok(Record {
-                raw,
-                version,
-                checksum,
-                body: Body::NotListed,
-                padding_zero,
-                garbage_in_ids: 0,
-            });
-        }
-        let bytes = self.read(offset..end)?;
-        let computed = rsl_core_protocol::wire::message_checksum(&bytes);
+        let padding = end..offset + round_to_page(raw.length.into());
+        let (computed, body, garbage_in_ids) = if u64::from(raw.length) > MAX_DECODED_LEN {
+            (self.checksum(offset + CHECKSUM_FROM as u64..end)?, Body::NotListed, 0)
+        } else {
+            let bytes = self.read(offset..end)?;
+            (message_checksum(&bytes), decode(&bytes, &raw), count_garbage_in_ids(&bytes, &raw))
+        };
         let checksum = ChecksumState::of(raw.header.checksum, computed);
-        let garbage_in_ids = count_garbage_in_ids(&bytes, &raw);
-        Ok(Record { raw, version, checksum, body: decode(&bytes, &raw), padding_zero, garbage_in_ids })
+        let padding_zero = self.ahead.is_zero(&*self.file, padding)?;
+        Ok(Record { raw, version, checksum, body, padding_zero, garbage_in_ids })
     }
 
-    fn checksum(&mut self, range: Range<u64>) -> io::Result<u64> {
+    fn checksum(&mut self, mut range: Range<u64>) -> io::Result<u64> {
         let mut sum = Checksum::new();
-        self.read_in_pieces(range, |piece| {
-            sum.update(piece);
-            true
-        })?;
-        Ok(sum.value())
-    }
-
-    fn range_is_zero(&mut self, range: Range<u64>) -> io::Result<bool> {
-        let mut zero = true;
-        self.read_in_pieces(range, |piece| {
-            zero = is_zero(piece);
-            zero
-        })?;
-        Ok(zero)
-    }
-
-    /// Passes the bytes of `range` to `each` in chunks, until it returns `false`.
-    fn read_in_pieces(&mut self, range: Range<u64>, mut each: impl FnMut(&[u8]) -> bool) -> io::Result<()> {
-        let mut position = range.start;
-        while position < range.end {
-            let end = (position + READ_SIZE).min(range.end);
-            if !each(&self.read(position..end)?) {
-                break;
-            }
-            position = end;
+        while !range.is_empty() {
+            let end = (range.start + READ_SIZE).min(range.end);
+            sum.update(&self.read(range.start..end)?);
+            range.start = end;
         }
-        Ok(())
+        Ok(sum.value())
     }
 
     /// The offset of the first complete record with a valid checksum at or after `from`, or the end
@@ -294,13 +275,7 @@ impl Iterator for LogWalker {
 
 fn decode(message: &Bytes, raw: &RawHeader) -> Body {
     let Some(id) = RecordId::of(raw.id) else { return Body::WrongKind };
-    format::Record::decode_unverified(id, raw.header, message).map_or_else(Body::Malformed, Body::Decoded)
-}
-
-/// Whether every byte is zero.
-#[must_use]
-pub fn is_zero(bytes: &[u8]) -> bool {
-    bytes.iter().all(|&byte| byte == 0)
+    format::Record::decode_unverified(raw, id, message).map_or_else(Body::Malformed, Body::Decoded)
 }
 
 /// Counts the non-zero bytes after the terminators of the 64-byte ids in a message.
@@ -310,7 +285,8 @@ pub fn count_garbage_in_ids(message: &Bytes, raw: &RawHeader) -> u64 {
 }
 
 fn nonzero_after_terminator(id: &[u8]) -> u64 {
-    id.iter().skip_while(|&&byte| byte != 0).filter(|&&byte| byte != 0).count() as u64
+    let rest = &id[id.iter().position(|&byte| byte == 0).unwrap_or(id.len())..];
+    if is_zero(rest) { 0 } else { rest.iter().filter(|&&byte| byte != 0).count() as u64 }
 }
 
 impl Entry {
@@ -355,4 +331,59 @@ impl Record {
 #[must_use]
 pub fn kind(id: u16) -> String {
     MessageId::from_number(id).map_or_else(|| format!("message id {id}"), |id| format!("{id:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion};
+    use rsl_core_protocol::format::ReadAt;
+    use rsl_core_protocol::wire::Header;
+
+    use super::*;
+
+    /// A file that counts its reads.
+    struct Counted(Vec<u8>, AtomicU32);
+
+    impl ReadAt for Counted {
+        fn size(&self) -> io::Result<u64> {
+            self.0[..].size()
+        }
+
+        fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+            self.1.fetch_add(1, Ordering::Relaxed);
+            self.0[..].read_at(offset, into)
+        }
+    }
+
+    impl DiskFile for Counted {
+        fn write_at(&self, _: u64, _: &[u8]) -> io::Result<()> {
+            unreachable!("a walker only reads")
+        }
+
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            unreachable!("a walker only reads")
+        }
+
+        fn reserve(&self, _: u64) {}
+
+        fn sync(&self) -> io::Result<()> {
+            unreachable!("a walker only reads")
+        }
+    }
+
+    #[test]
+    fn a_log_of_short_records_takes_few_reads() {
+        let mut bytes = Vec::new();
+        for decree in (1..=2048).map(Decree) {
+            let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), decree, 1, Ballot::EMPTY);
+            let vote = Vote::of_requests(header, [&b"request"[..]].into_iter()).unwrap();
+            format::Record::Vote(vote).append_to(&mut bytes).unwrap();
+        }
+        let file = Arc::new(Counted(bytes, AtomicU32::new(0)));
+        let entries = LogWalker::new(Arc::<Counted>::clone(&file)).unwrap();
+        assert_eq!(entries.filter(|entry| entry.as_ref().unwrap().problem().is_none()).count(), 2048);
+        assert_eq!(file.1.load(Ordering::Relaxed), 4);
+    }
 }

@@ -362,3 +362,18 @@ fn skips_come_from_beyond_the_cut_and_beyond_a_gap() {
     point.make(&path("new"), member).unwrap();
     assert_eq!(rsl_core_storage::read_repairs(&disk, &path("new")).unwrap().skips, [at(11), at(12), at(13)]);
 }
+
+#[test]
+fn the_entries_of_a_segment_share_few_buffers() {
+    let disk = MemDisk::with_directory(Path::new(DIR));
+    add_base(&mut open(&disk), 10, b"state");
+    append_through(&mut open(&disk), 3010).unwrap();
+    let mut votes = Vec::new();
+    outline(&disk).unwrap().read(Decree(10), Decree(3010), &mut |vote| votes.push(vote.clone())).unwrap();
+    // The head of an entry has 28 bytes.
+    let is_apart = |pair: &&[Vote]| {
+        pair[0].encoded().as_ptr_range().end.addr() + 28 != pair[1].encoded().as_ptr().addr()
+    };
+    assert_eq!(votes.len(), 3000);
+    assert!(votes.windows(2).filter(is_apart).count() <= 3);
+}
