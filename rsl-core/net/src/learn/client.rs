@@ -451,6 +451,19 @@ pub fn status_with(
     }
 }
 
+/// Whether `port` hangs up on a `StatusQuery` after which nothing can follow. A packet port does, because it
+/// takes the query for the beginning of a packet. A learn port answers it.
+#[must_use]
+pub fn hangs_up_on(port: SocketAddrV4, query: &Message, timeouts: LearnTimeouts) -> bool {
+    open(port, query, timeouts, &LearnCanceller::default()).is_ok_and(|mut answer| {
+        let is_closed = |read: io::Result<usize>| match read {
+            Ok(count) => count == 0,
+            Err(error) => error.kind() != io::ErrorKind::TimedOut,
+        };
+        answer.stream.shutdown(Shutdown::Write).is_ok() && is_closed(answer.read(&mut [0]))
+    })
+}
+
 /// Fails if the first bytes of an answer are those of a server with TLS, which rejects a plain request.
 pub(crate) fn refuse_tls_alert(start: &[u8]) -> io::Result<()> {
     if start.starts_with(TLS_ALERT) {

@@ -22,7 +22,8 @@ mod transfer_limit;
 pub(crate) use answer::is_query;
 pub use client::open_through;
 pub use client::{
-    LearnCanceller, LearnError, LearnStream, LearnTimeouts, open, open_with, status_announced, status_with,
+    LearnCanceller, LearnError, LearnStream, LearnTimeouts, hangs_up_on, open, open_with, status_announced,
+    status_with,
 };
 pub(crate) use client::{open_stream, refuse_tls_alert};
 pub(crate) use server::spawn;

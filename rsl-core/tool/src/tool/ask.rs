@@ -25,6 +25,8 @@ use crate::common::text_input::values::resolve;
 const MAX_CONCURRENT_QUERIES: usize = 16;
 /// A port that is silent for this long may be a packet port.
 const PACKET_PORT_SILENCE: Duration = Duration::from_millis(500);
+/// A port that is silent for this long is tested for being one.
+const USUAL_ANSWER_TIME: Duration = Duration::from_millis(5);
 /// The longest checkpoint header that is read for its members.
 const MAX_HEADER: u64 = 256 << 20;
 /// The major and the minor version of the oldest release that the tool works with.
@@ -142,10 +144,21 @@ fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answ
     };
     start(Box::new(move || drop(at_given.send(query_status(given, timeout).map(|answer| (given, answer))))))?;
 
-    let found = match receiver.recv_timeout(PACKET_PORT_SILENCE) {
+    let next = SocketAddrV4::new(*given.ip(), given.port().wrapping_add(1));
+    let mut early = receiver.recv_timeout(USUAL_ANSWER_TIME);
+    if early.is_err() {
+        let sender = sender.clone();
+        start(Box::new(move || {
+            if let Some(answer) = query_beside_packet_port(given, next) {
+                drop(sender.send(Ok((next, answer))));
+            }
+        }))?;
+        early = receiver.recv_timeout(PACKET_PORT_SILENCE - USUAL_ANSWER_TIME);
+    }
+
+    let found = match early {
         Ok(found) => found,
         Err(_) => {
-            let next = SocketAddrV4::new(*given.ip(), given.port().wrapping_add(1));
             let limit = timeout.saturating_sub(PACKET_PORT_SILENCE).max(PACKET_PORT_SILENCE);
             start(Box::new(move || {
                 if let Some(answer) = query_as_learn_port_of(given, next, limit) {
@@ -166,6 +179,16 @@ fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answ
         LearnError::Io { error, .. } => format!("port {}: {error}", real(given)),
         error => error.to_string(),
     })
+}
+
+/// Spares the wait for [`PACKET_PORT_SILENCE`] if `given` acts like a packet port, and the replica at `next`
+/// announces it as its own. A slow learn port answers the test, so its neighbour gets no query.
+fn query_beside_packet_port(given: SocketAddrV4, next: SocketAddrV4) -> Option<Answer> {
+    let query = Message::StatusQuery(header(Decree::ZERO));
+    if !learn::hangs_up_on(given, &query, timeouts(PACKET_PORT_SILENCE)) {
+        return None;
+    }
+    query_as_learn_port_of(given, next, PACKET_PORT_SILENCE).filter(|answer| !answer.is_legacy())
 }
 
 /// The answer at `learn_port`, unless it comes from a replica that announces another packet port.
@@ -325,19 +348,45 @@ pub(crate) fn first_decree(decree: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{ErrorKind, Write as _};
+    use std::net::TcpListener;
+
     use super::*;
+
+    /// The address of a port, its listener, and that of the next port.
+    fn neighbours() -> (SocketAddrV4, TcpListener, TcpListener) {
+        let bind = |port| TcpListener::bind(("127.0.0.1", port)).ok();
+        let pair = |_| {
+            let first = bind(0)?;
+            let port = first.local_addr().ok()?.port();
+            Some((SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, port), first, bind(port.checked_add(1)?)?))
+        };
+        (0..100).find_map(pair).unwrap()
+    }
+
+    #[test]
+    fn the_next_port_is_asked_early_only_if_the_given_one_hangs_up() {
+        for hangs_up in [true, false] {
+            let (given, listener, next) = neighbours();
+            let next_port = SocketAddrV4::new(*given.ip(), given.port() + 1);
+            let asking = std::thread::spawn(move || query_beside_packet_port(given, next_port));
+            let (mut connection, _) = listener.accept().unwrap();
+            connection.read_to_end(&mut Vec::new()).unwrap();
+            if !hangs_up {
+                connection.write_all(b"an answer").unwrap();
+            }
+            drop(connection);
+            assert!(asking.join().unwrap().is_none());
+            next.set_nonblocking(true).unwrap();
+            let asked = next.accept().map(drop).map_err(|error| error.kind());
+            assert_eq!(asked, if hangs_up { Ok(()) } else { Err(ErrorKind::WouldBlock) });
+        }
+    }
 
     /// A busy member answers late, and its packet port never does.
     #[test]
     fn a_slow_learn_port_is_found_beside_its_packet_port() {
-        let bind = |port| std::net::TcpListener::bind(("127.0.0.1", port)).ok();
-        let pair = |_| {
-            let packets = bind(0)?;
-            let port = packets.local_addr().ok()?.port();
-            Some((port, packets, bind(port.checked_add(1)?)?))
-        };
-        let (port, _packets, learn) = (0..100).find_map(pair).unwrap();
-        let given = SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, port);
+        let (given, _packets, learn) = neighbours();
         std::thread::spawn(move || find_at(given, Duration::from_secs(60)));
 
         let (mut connection, _) = learn.accept().unwrap();
