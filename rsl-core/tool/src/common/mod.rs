@@ -5,6 +5,7 @@ pub mod host_state;
 pub mod log;
 pub mod member;
 pub mod output;
+pub(crate) mod polling;
 pub mod random_requests;
 pub mod signals;
 pub mod text_input;

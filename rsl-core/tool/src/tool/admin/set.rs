@@ -9,10 +9,10 @@ use rsl_core_protocol::wire::admin::Request;
 
 use super::contact::{Contact, MIN_CONFIRMATION_TIMEOUT, RUNS_LEGACY, shows_life, with_reasons};
 use crate::common::output;
+use crate::common::polling::pause_after;
 use crate::tool::ask::{check_release, for_all, learn_address};
 
-/// The pause between two polls, and between two lines of progress.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause between two lines of progress.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The longest wait for a primary.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -357,7 +357,7 @@ impl Set {
                 self.progress(format_args!("waiting: {why}"));
                 last_progress_line = Instant::now();
             }
-            std::thread::sleep(POLL_INTERVAL);
+            std::thread::sleep(pause_after(begun.elapsed()));
         }
     }
 }

@@ -20,9 +20,8 @@ use super::progress::Progress;
 use super::resume;
 use super::show::format_time;
 use super::store::Store;
+use crate::common::polling::pause_after;
 
-/// One fetch brings all entries of this time.
-const PAUSE: Duration = Duration::from_millis(100);
 /// The pause while the source saves checkpoints, after each of which it may delete a log.
 const SHORT_PAUSE: Duration = Duration::from_millis(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -272,12 +271,13 @@ impl Archiver<'_> {
     }
 
     fn run_turns(&mut self) -> Result<(), Failure> {
+        let begun = Instant::now();
         let mut moved = (self.store.position(), Instant::now());
         let mut first_target = None::<Decree>;
         let mut failed_at = Instant::now();
         while !self.progress.is_stopping() {
             let Some(view) = self.members.view() else {
-                sleep(SHORT_PAUSE);
+                sleep(pause_after(begun.elapsed()));
                 continue;
             };
             // The bases have their turn before the log, so they see its news only in the next one.
@@ -311,7 +311,9 @@ impl Archiver<'_> {
             } else {
                 self.report(&view, bases);
             }
-            sleep(if self.follower.has_seen_checkpoint { SHORT_PAUSE } else { PAUSE });
+            // One fetch brings all entries of this time.
+            let pause = pause_after(begun.elapsed());
+            sleep(if self.follower.has_seen_checkpoint { pause.min(SHORT_PAUSE) } else { pause });
         }
         if self.args.once { Err(Failure::Refused(STOPPED.to_owned())) } else { Ok(()) }
     }

@@ -4,7 +4,7 @@
 //! A member is *compared* once its log has agreed with the newest entries of the archive (`witnesses.rs`).
 //! That holds until it restarts, or another member delivers an entry.
 
-use std::io::{self, BufReader};
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -185,7 +185,8 @@ impl Follower {
         let has_passed_next = Some(view.passed) > store.position();
         if store.position() > before || !has_passed_next || attempts.iter().any(reaches_end) {
             self.failing = None;
-        } else {
+        } else if view.sees_lag {
+            // The first round does not count, because the second follows it at once.
             self.note_failed_sweep(store, view, &attempts);
         }
         Ok(())
@@ -261,7 +262,7 @@ impl Follower {
     ) -> Result<Attempt, Failure> {
         let mut attempt = Attempt { checkpoint: checkpoint_of(answer), ..Attempt::default() };
         let mut records = match open(member, store.set, Message::FetchVotes, start) {
-            Ok(stream) => RecordStream::new(BufReader::with_capacity(256 << 10, stream), u32::MAX.into()),
+            Ok(stream) => RecordStream::new(stream, u32::MAX.into()),
             Err(error) => return Ok(Attempt { error: Some(error.to_string()), ..attempt }),
         };
         // Another member usually has the vote that a link names, so all are asked for that first.

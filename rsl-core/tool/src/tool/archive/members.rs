@@ -20,6 +20,8 @@ use crate::tool::ask;
 /// How long a member may be silent before the next one is asked.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 const INTERVAL: Duration = Duration::from_secs(1);
+/// No base is copied before the second round, which is the first that sees who is behind.
+const FIRST_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a primary may ask for its majority.
 const CONFIRMATION_MS: u32 = 1000;
 /// The name of a silent member is resolved again after this many queries.
@@ -234,9 +236,10 @@ impl Members {
             let mut sightings = Sightings::default();
             while let Some(shared) = weak.upgrade() {
                 let view = Arc::new(shared.survey(&mut ports, &mut sightings));
+                let interval = if view.sees_lag { INTERVAL } else { FIRST_INTERVAL };
                 *shared.view.lock() = Some(view);
                 drop(shared);
-                std::thread::sleep(INTERVAL);
+                std::thread::sleep(interval);
             }
         })?;
         Ok(Members(shared))
