@@ -1,11 +1,13 @@
 //! `rsl verify`: checks a file or a member directory, including every checksum.
 
 use std::io::{self, Write};
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::thread::Builder;
 
 use rsl_core_storage::tools::is_unchecked;
-use rsl_core_storage::{CheckpointReader, IdentityAtStart, Note, StoredPosition, ToolDisk};
+use rsl_core_storage::{CheckpointReader, IdentityAtStart, Note, Plan, StoredPosition, ToolDisk};
 use serde_json::json;
 
 use crate::common::output;
@@ -39,10 +41,32 @@ pub(crate) fn unchecked_note(path: &Path) -> Option<&'static str> {
     )
 }
 
+/// What a replica would make of a directory, and the loss of data after which it would not vote.
+type Prediction = (Plan, Option<Note>);
+
+/// Each of the two replays, like the survey, reads all logs. So they run beside each other and beside
+/// `survey`, and share what the first of them has read from the disk.
+fn predict_beside<T>(path: &Path, survey: impl FnOnce() -> io::Result<T>) -> io::Result<(T, Prediction)> {
+    std::thread::scope(|scope| {
+        let plan =
+            Builder::new().spawn_scoped(scope, || plan_start(&WorkingDir::open(path)?, &Members::Assumed))?;
+        let loss = Builder::new().spawn_scoped(scope, || shortfall(&WorkingDir::open(path)?))?;
+        let surveyed = survey()?;
+        let plan = plan.join().unwrap_or_else(|panic| resume_unwind(panic))?;
+        let loss = loss.join().unwrap_or_else(|panic| resume_unwind(panic));
+        // A directory on which no replica starts has that problem, whatever else cannot be read.
+        let loss = if plan.outcome.is_ok() { loss? } else { None };
+        Ok((surveyed, (plan, loss)))
+    })
+}
+
 /// Adds the reasons why a replica would not start, or not vote, on this directory. If its checkpoint only
 /// points to a state on disk, returns the position that the store needs.
-fn check_start(dir: &WorkingDir, problems: &mut Problems) -> io::Result<Option<StoredPosition>> {
-    let plan = plan_start(dir, &Members::Assumed)?;
+fn check_start(
+    dir: &WorkingDir,
+    (plan, loss): Prediction,
+    problems: &mut Problems,
+) -> Option<StoredPosition> {
     for note in &plan.notes {
         // A file can be valid by itself and still contradict the others.
         if let Note::CheckpointSkipped { decree, reason, .. } = note {
@@ -57,11 +81,8 @@ fn check_start(dir: &WorkingDir, problems: &mut Problems) -> io::Result<Option<S
         problems.lines.push(why);
     }
 
-    let Ok(start) = &plan.outcome else { return Ok(None) };
-    if let Some(note) = shortfall(dir)? {
-        problems.lines.push(format!("{note}. {VOUCH}"));
-    }
-    Ok(store::needed_by(&dir.path, start))
+    problems.lines.extend(loss.map(|note| format!("{note}. {VOUCH}")));
+    store::needed_by(&dir.path, plan.outcome.as_ref().ok()?)
 }
 
 /// Adds a problem if this file is a checkpoint that only points to a state on disk, and returns the position
@@ -95,11 +116,16 @@ impl Args {
         if archive::is_archive(&self.path) {
             return archive::verify(&self.path, self.json, out);
         }
-        let (surveyed, mut problems) = survey(&self.path, &mut ShowNothing)?;
+        let survey = || survey(&self.path, &mut ShowNothing);
+        let ((surveyed, mut problems), prediction) = if self.path.is_dir() {
+            predict_beside(&self.path, survey).map(|(surveyed, prediction)| (surveyed, Some(prediction)))?
+        } else {
+            (survey()?, None)
+        };
         let mut identity = None;
-        let store_position = if let Surveyed::Directory(dir) = &surveyed {
+        let store_position = if let (Surveyed::Directory(dir), Some(prediction)) = (&surveyed, prediction) {
             identity = Some(identity::to_json(&IdentityAtStart::read(&ToolDisk::InPlace, &dir.path)));
-            check_start(dir, &mut problems)?
+            check_start(dir, prediction, &mut problems)
         } else {
             check_holds_state(&self.path, &mut problems)
         };
