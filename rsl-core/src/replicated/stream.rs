@@ -249,6 +249,11 @@ impl<A: Replicable> Stream<A> {
         self.ready.front().map_or(self.next_to_decode, |applied| applied.position)
     }
 
+    /// Whether the next command is decoded already, and so is known to be applied.
+    pub(super) fn has_decoded_command(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
     /// Like [`position`](Self::position), but with the set's identity encoded in the position, as for a
     /// subscription.
     pub(super) fn position_with_set_hash(&self) -> Position {

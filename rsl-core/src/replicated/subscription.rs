@@ -38,8 +38,9 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
     /// call also fails when the replica has ended.
     pub async fn next(&mut self) -> Result<Update<State, A::Command, A::Answer>, ReadError> {
         // A position that the set has not reached is not one of its own, so begin again with the state.
-        if let Some(from) = self.stream.as_ref().map(Stream::position)
-            && !self.member.has_reached(from).await?
+        if let Some(stream) = &self.stream
+            && !stream.has_decoded_command()
+            && !self.member.has_reached(stream.position()).await?
         {
             self.stream = None;
         }

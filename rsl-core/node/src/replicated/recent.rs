@@ -96,7 +96,8 @@ impl AppliedDecree {
 
 #[derive(Debug)]
 struct Kept {
-    entries: VecDeque<Arc<AppliedDecree>>,
+    /// With its decree beside each entry, a search follows no pointers.
+    entries: VecDeque<(Decree, Arc<AppliedDecree>)>,
     bytes: usize,
     /// `entries` holds every applied command from this position on.
     oldest: Position,
@@ -133,14 +134,14 @@ impl Recent {
         entry.has_hidden_alarm = has_rung && entry.commands(Position::default()).next().is_none();
         let kept = &mut *self.kept.lock();
         kept.bytes += entry.size();
-        kept.entries.push_back(Arc::new(entry));
+        kept.entries.push_back((vote.decree(), Arc::new(entry)));
         // The newest entry always stays, even if it exceeds the limit by itself.
         while kept.bytes > self.limit
             && kept.entries.len() > 1
-            && let Some(oldest) = kept.entries.pop_front()
+            && let Some((decree, oldest)) = kept.entries.pop_front()
         {
             kept.bytes -= oldest.size();
-            kept.oldest = Position::after(oldest.vote.decree());
+            kept.oldest = Position::after(decree);
         }
     }
 
@@ -156,13 +157,14 @@ impl Recent {
         if from < kept.oldest {
             return Err(kept.oldest);
         }
-        Ok(kept.entries.get(kept.entries.partition_point(|entry| entry.vote.decree() < from.decree)).cloned())
+        let place = kept.entries.partition_point(|(decree, _)| *decree < from.decree);
+        Ok(kept.entries.get(place).map(|(_, entry)| Arc::clone(entry)))
     }
 
     /// `applied` is the decree of the state.
     pub(super) fn check_invariants(&self, applied: Decree) {
         let Kept { entries, bytes, oldest } = &*self.kept.lock();
-        let decree_of = |entry: &Arc<AppliedDecree>| entry.vote.decree();
+        let decree_of = |(decree, _): &(Decree, Arc<AppliedDecree>)| *decree;
         let is_loaded = applied == Decree::ZERO || oldest.decree > applied;
         let reaches_state = entries.back().map_or(is_loaded, |entry| decree_of(entry) == applied);
         assert!(reaches_state, "a stream continues up to the state");
