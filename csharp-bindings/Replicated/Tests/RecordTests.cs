@@ -40,6 +40,41 @@ static class RecordTests
     }
 
     [Test]
+    static void PlainPairsAreSavedLikeAllOthers()
+    {
+        static string Saved<TKey, TValue>(params (TKey Key, TValue Value)[] pairs)
+            where TKey : notnull
+        {
+            Exact<Dictionary<TKey, TValue>> state = new();
+            Array.ForEach(pairs, pair => state.Data.Add(pair.Key, pair.Value));
+            using MemoryStream stream = new();
+            state.Save(stream);
+            return System.Text.Encoding.UTF8.GetString(stream.ToArray());
+        }
+        // A short takes the general way.
+        Equal(Saved<short, string?>((-1, null), (2, "é<\""), (3, "\uD800")), Saved<long, string?>((-1, null), (2, "é<\""), (3, "\uD800")));
+        Equal(Saved<string, short>(("a", 0), ("\uD800", -7)), Saved<string, int>(("a", 0), ("\uD800", -7)));
+    }
+
+    [Test]
+    static void ASaveAllocatesNothingForEachPlainPair()
+    {
+        Exact<Dictionary<long, string>> state = new();
+        for (int key = 0; key < 100_000; key++)
+        {
+            state.Data[key] = "text";
+        }
+        long BytesOfASave()
+        {
+            long before = GC.GetAllocatedBytesForCurrentThread();
+            state.Save(Stream.Null);
+            return GC.GetAllocatedBytesForCurrentThread() - before;
+        }
+        // The serializer itself boxes each pair until the runtime has optimised its code.
+        Check(Enumerable.Range(0, 1000).Any(_ => BytesOfASave() < state.Data.Count));
+    }
+
+    [Test]
     static void ASnapshotSeesNoLaterCommand()
     {
         static byte[] Written(Action<Stream> save)

@@ -27,6 +27,7 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
     private readonly ConcurrentDictionary<ObjectShape, StatedValues> stated = [];
     private readonly DefaultJsonTypeInfoResolver usual = new();
     private readonly JsonSerializerOptions strict;
+    private readonly JsonSerializerOptions forWriting;
     private readonly Type data;
     private readonly Table? table;
 
@@ -46,13 +47,16 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
             },
         };
         strict.MakeReadOnly();
+        forWriting = new(strict) { Converters = { new PlainPairs() } };
+        forWriting.MakeReadOnly();
     }
 
     private JsonTypeInfo Contract => strict.GetTypeInfo(table?.SavedAs ?? data);
 
     public JsonTypeInfo GetTypeInfo(Type type, JsonSerializerOptions options)
     {
-        if (Nullable.GetUnderlyingType(type) is not null || Shape.Of(type) is not ObjectShape shape)
+        bool hasConverter = options == forWriting && PlainPairs.Takes(type);
+        if (hasConverter || Nullable.GetUnderlyingType(type) is not null || Shape.Of(type) is not ObjectShape shape)
         {
             return usual.GetTypeInfo(type, options);
         }
@@ -78,7 +82,7 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
     internal StatedValues StatedBy(ObjectShape shape) =>
         stated.GetOrAdd(shape, static (one, data) => new(one, one.Type == data), data);
 
-    internal void Write(object? value, Stream stream) => JsonSerializer.Serialize(stream, value, Contract);
+    internal void Write(object? value, Stream stream) => JsonSerializer.Serialize(stream, value, forWriting.GetTypeInfo(table?.SavedAs ?? data));
 
     /// <summary>Returns a function that writes the data as it is now. Only its fields and collections can change.</summary>
     internal Action<Stream> Copy(object? value)
@@ -154,6 +158,8 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
         rest.Get = _ => unknown;
         // Without a setter, the serializer would skip the values.
         rest.Set = static (_, _) => { };
+        // It is empty, but the serializer would enumerate it for each object that it writes.
+        rest.ShouldSerialize = static (_, _) => false;
         contract.Properties.Add(rest);
     }
 
