@@ -8,8 +8,8 @@ use bytes::{Bytes, BytesMut};
 use super::record::{PAGE_LEN, Record, RecordError, record_head, round_to_page};
 use crate::wire::codec::CookieLimit;
 
-/// The greatest size of a buffer that several records share. That of a longer record grows by this many bytes at a
-/// time [HARD-360].
+/// The greatest size of a buffer that several records share. That of a longer record grows by this many bytes
+/// at a time [HARD-360].
 const GROWTH: usize = 64 * 1024;
 
 /// Why a transfer failed. The records before the failure remain valid.
