@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use rsl_core_storage::OsDisk;
 
 use crate::log::{
@@ -113,7 +113,7 @@ impl LogFiles {
         let file = self.file.as_mut().ok_or(io::ErrorKind::StorageFull)?;
         if self.lost > 0 {
             file.flush()?;
-            let report = text(&lost_entries(self.lost), &Zoned::now());
+            let report = text(&lost_entries(self.lost), &ZonedDateTime::now());
             file.write_all(report.as_bytes())?;
             self.size += report.len() as u64;
             self.lost = 0;
@@ -219,7 +219,7 @@ pub(crate) struct Line {
 
 impl Line {
     pub(crate) fn of(entry: &Entry) -> Line {
-        Line { text: text(entry, &Zoned::now()), urgent: entry.level >= LEVEL_ERROR }
+        Line { text: text(entry, &ZonedDateTime::now()), urgent: entry.level >= LEVEL_ERROR }
     }
 
     /// An empty line that only makes the writer flush its buffer.
@@ -229,7 +229,7 @@ impl Line {
 }
 
 /// Formats a diagnostic log entry as one line.
-fn text(entry: &Entry, now: &Zoned) -> String {
+fn text(entry: &Entry, now: &ZonedDateTime) -> String {
     let letter = match entry.level {
         LEVEL_STATUS => 's',
         LEVEL_WARNING => 'w',
@@ -296,7 +296,7 @@ mod tests {
     /// [API-110] [HARD-578] The shape of a line; an Alert is written too.
     #[test]
     fn a_line_has_the_shape_of_legacy() {
-        let now: Zoned = "2026-03-04T05:06:07.0089+02:00[+02:00]".parse().unwrap();
+        let now: ZonedDateTime = "2026-03-04T05:06:07.0089+02:00[+02:00]".parse().unwrap();
         let line = text(&entry(LEVEL_ALERT, "too, big\n", "size=\"7\""), &now);
         let parts: Vec<&str> = line.splitn(5, ',').collect();
         assert_eq!(parts[..4], ["x", "03/04/2026 05:06:07:008", "RSL", "too. big."]);
