@@ -7,7 +7,7 @@ use std::mem;
 use std::sync::Arc;
 
 use super::wake_ups::LONG_DECREE;
-use super::{Driver, TurnOutcome};
+use super::{Driver, TurnOutcome, brief_poll};
 use crate::engine::{Apply, Destination, Engine, Question, Role};
 use crate::node::files::check_directory;
 use crate::node::{Action, Observation};
@@ -112,6 +112,12 @@ impl Driver {
 
     /// Queues work for the application, and arranges for a thread to do it.
     fn apply(&mut self, now: Instant, work: Vec<Apply>) {
+        if let Some(Apply::Execute { vote, .. }) = work.last()
+            && self.node.is_primary()
+            && brief_poll::has_few_clients(vote.request_count())
+        {
+            self.request_poll.expect();
+        }
         let is_awaited = !self.can_wait(&work);
         let last_notification = self.shared.order.lock().submit(&self.shared, now, work);
         if self.executes_on_loop && !self.has_ended {
@@ -136,7 +142,7 @@ impl Driver {
         work.iter().all(is_short_and_without_caller) && !self.machine.is_watched()
     }
 
-    fn observe(&mut self, observation: &Observation) {
+    fn observe(&self, observation: &Observation) {
         match *observation {
             Observation::Role(role) => {
                 // The counter leaves out planned elections, such as those of a handover.
@@ -151,10 +157,7 @@ impl Driver {
                 self.machine.leader_may_have_changed();
             }
             Observation::Queued(waited) => self.shared.counters.queued(waited),
-            Observation::Voted(took) => {
-                self.request_poll.expect();
-                self.shared.counters.voted(took);
-            }
+            Observation::Voted(took) => self.shared.counters.voted(took),
             Observation::Report(_) | Observation::Stranger(_) => {}
         }
     }

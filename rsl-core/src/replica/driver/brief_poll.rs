@@ -31,6 +31,13 @@ pub(super) const READS: Limits =
 pub(super) const REQUESTS: Limits =
     Limits { length: Duration::from_micros(150), soon: Duration::from_micros(150), backoff: 100 };
 
+/// Whether the loop should poll for the clients of a decree with so many requests. Many clients need the
+/// processor themselves. If the poll delayed them, they would miss the next vote, and split into two groups
+/// that take turns.
+pub(super) const fn has_few_clients(requests: u32) -> bool {
+    matches!(requests, 1..64)
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Input {
     Unexpected,
