@@ -27,7 +27,8 @@ impl Ratio {
         let trimmed = logs.len() / 5;
         let kept = &logs[trimmed..logs.len() - trimmed];
         let [lowest, .., highest] = *kept else { return Ratio { mean: mean(kept).exp(), error: f64::NAN } };
-        // This is Yuen's standard error of a trimmed mean. The trimmed rounds count like the nearest kept one.
+        // This is Yuen's standard error of a trimmed mean. The trimmed rounds count like the nearest kept
+        // one.
         let clamped = Vec::from_iter(logs.iter().map(|log| log.clamp(lowest, highest)));
         let center = mean(&clamped);
         let squares: f64 = clamped.iter().map(|log| (log - center).powi(2)).sum();

@@ -64,8 +64,8 @@ impl Values {
         if lead.is_nan() { f64::INFINITY } else { lead }
     }
 
-    /// All but rsl. The best comes first, and one that has failed last. They have different numbers of rounds,
-    /// so their ratios to rsl decide.
+    /// All but rsl. The best comes first, and one that has failed last. They have different numbers of
+    /// rounds, so their ratios to rsl decide.
     pub fn ranked(&self, figure: &Figure) -> Vec<(&'static str, Cell)> {
         let mut others = figure.cells[1..].to_vec();
         others.sort_by(|one, other| self.lead(figure, one.1).total_cmp(&self.lead(figure, other.1)));

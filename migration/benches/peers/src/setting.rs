@@ -100,8 +100,8 @@ impl Setting {
         }
     }
 
-    /// Whether this setting has an effect on `who`. A package has no build by profile. And neither libraft nor
-    /// etcd syncs its log through the C library, so a simulated device would not delay them.
+    /// Whether this setting has an effect on `who`. A package has no build by profile. And neither libraft
+    /// nor etcd syncs its log through the C library, so a simulated device would not delay them.
     pub fn admits(self, who: Library) -> bool {
         matches!(self, Setting::SharedDisk | Setting::Tmpfs) || !who.is_packaged()
     }

@@ -62,8 +62,8 @@ impl Figure {
         self.cells[1..].iter().map(|&(_, cell)| cell)
     }
 
-    /// Of the libraries that bring their own log, network and recovery, libraft is the fastest. So its ratio is
-    /// shown even where it is not the best other.
+    /// Of the libraries that bring their own log, network and recovery, libraft is the fastest. So its ratio
+    /// is shown even where it is not the best other.
     pub fn libraft(&self) -> Option<Cell> {
         self.others().find(|cell| cell.library() == Some(Library::Libraft))
     }
