@@ -10,6 +10,8 @@ use crate::types::Instant;
 
 /// A poll takes this long only if its thread was preempted, so other threads need the processor.
 const PREEMPTED: Duration = Duration::from_millis(1);
+/// The longest time without polling after that. The whole process may have been frozen for minutes.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The limits of the polling for one kind of input.
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +81,7 @@ impl BriefPoll {
     pub(super) fn polled(&mut self, begun: Instant, now: Instant) {
         let took = now.since(begun);
         if took > PREEMPTED {
-            self.paused_until = now + took * self.limits.backoff;
+            self.paused_until = now + (took * self.limits.backoff).min(LONGEST_PAUSE);
         }
     }
 
@@ -133,5 +135,7 @@ mod tests {
         poll.polled(Instant(1000), Instant(4000));
         assert_eq!(wait(&mut poll, 303_000, 60), None);
         assert_eq!(wait(&mut poll, 304_000, 60), Some(304_150));
+        poll.polled(Instant(400_000), Instant(60_000_000));
+        assert_eq!(wait(&mut poll, 61_000_000, 60), Some(61_000_150), "a freeze pauses it for a second");
     }
 }

@@ -176,13 +176,27 @@ impl LogWalker {
         self.ahead.read(&*self.file, range)
     }
 
-    fn entry(&mut self) -> io::Result<Option<Entry>> {
-        let offset = self.offset;
-        if offset == self.size {
-            return Ok(None);
+    /// Reports a problem only from the entry's own bytes, freshly read. What was read ahead may be older than
+    /// a record that a running member has written, or may reach into a bad sector.
+    fn confirmed_entry(&mut self) -> io::Result<Entry> {
+        let first = self.entry();
+        if first.as_ref().is_ok_and(|entry| entry.problem().is_none()) {
+            return first;
         }
+        let ahead = std::mem::replace(&mut self.ahead, ReadAhead::up_to(0));
+        let second = self.entry()?;
+        // After an I/O error, every further read ahead would fail at the same sector.
+        if first.is_ok() {
+            let is_outdated = second.problem().is_none();
+            self.ahead = if is_outdated { ReadAhead::up_to(self.size) } else { ahead };
+        }
+        Ok(second)
+    }
+
+    fn entry(&mut self) -> io::Result<Entry> {
+        let offset = self.offset;
         let (end, found) = self.parse_entry(offset)?;
-        Ok(Some(Entry { offset, len: end - offset, to_end: end == self.size, found }))
+        Ok(Entry { offset, len: end - offset, to_end: end == self.size, found })
     }
 
     /// Parses the entry at `offset`, which must be inside the file. Returns its end offset and
@@ -266,7 +280,10 @@ impl Iterator for LogWalker {
     type Item = io::Result<Entry>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let entry = self.entry().transpose()?;
+        if self.offset == self.size {
+            return None;
+        }
+        let entry = self.confirmed_entry();
         // An I/O error ends the iteration.
         self.offset = entry.as_ref().map_or(self.size, Entry::end);
         Some(entry)
@@ -335,6 +352,7 @@ pub fn kind(id: u16) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Mutex;
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion};
@@ -344,20 +362,28 @@ mod tests {
     use super::*;
 
     /// A file that counts its reads.
-    struct Counted(Vec<u8>, AtomicU32);
+    #[derive(Default)]
+    struct TestFile {
+        bytes: Mutex<Vec<u8>>,
+        bad_sector: Option<u64>,
+        reads: AtomicU32,
+    }
 
-    impl ReadAt for Counted {
+    impl ReadAt for TestFile {
         fn size(&self) -> io::Result<u64> {
-            self.0[..].size()
+            self.bytes.lock().unwrap()[..].size()
         }
 
         fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-            self.1.fetch_add(1, Ordering::Relaxed);
-            self.0[..].read_at(offset, into)
+            self.reads.fetch_add(1, Ordering::Relaxed);
+            if self.bad_sector.is_some_and(|bad| (offset..offset + into.len() as u64).contains(&bad)) {
+                return Err(io::Error::other("a bad sector"));
+            }
+            self.bytes.lock().unwrap()[..].read_at(offset, into)
         }
     }
 
-    impl DiskFile for Counted {
+    impl DiskFile for TestFile {
         fn write_at(&self, _: u64, _: &[u8]) -> io::Result<()> {
             unreachable!("a walker only reads")
         }
@@ -373,17 +399,49 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_log_of_short_records_takes_few_reads() {
+    /// A log of `count` records of one page each, and zeroes up to the length of 2,048.
+    fn log(count: u64) -> Vec<u8> {
         let mut bytes = Vec::new();
-        for decree in (1..=2048).map(Decree) {
+        for decree in (1..=count).map(Decree) {
             let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), decree, 1, Ballot::EMPTY);
             let vote = Vote::of_requests(header, [&b"request"[..]].into_iter()).unwrap();
             format::Record::Vote(vote).append_to(&mut bytes).unwrap();
         }
-        let file = Arc::new(Counted(bytes, AtomicU32::new(0)));
-        let entries = LogWalker::new(Arc::<Counted>::clone(&file)).unwrap();
-        assert_eq!(entries.filter(|entry| entry.as_ref().unwrap().problem().is_none()).count(), 2048);
-        assert_eq!(file.1.load(Ordering::Relaxed), 4);
+        bytes.resize(2048 * PAGE_LEN, 0);
+        bytes
+    }
+
+    fn walk(file: TestFile) -> (Arc<TestFile>, LogWalker) {
+        let file = Arc::new(file);
+        (Arc::clone(&file), LogWalker::new(file).unwrap())
+    }
+
+    fn is_intact_record(entry: &io::Result<Entry>) -> bool {
+        entry.as_ref().is_ok_and(|entry| matches!(entry.found, Found::Record(_)) && entry.problem().is_none())
+    }
+
+    #[test]
+    fn a_log_of_short_records_takes_few_reads() {
+        let (file, entries) = walk(TestFile { bytes: log(2048).into(), ..TestFile::default() });
+        assert_eq!(entries.filter(is_intact_record).count(), 2048);
+        assert_eq!(file.reads.load(Ordering::Relaxed), 4);
+    }
+
+    #[test]
+    fn records_that_are_written_meanwhile_are_no_damage() {
+        let (file, mut entries) = walk(TestFile { bytes: log(1).into(), ..TestFile::default() });
+        assert!(is_intact_record(&entries.next().unwrap()));
+        *file.bytes.lock().unwrap() = log(3);
+        assert_eq!(entries.take_while(is_intact_record).count(), 2);
+    }
+
+    #[test]
+    fn the_records_before_a_bad_sector_are_listed() {
+        let bad_sector = Some(100 * PAGE);
+        let (_, entries) = walk(TestFile { bytes: log(2048).into(), bad_sector, ..TestFile::default() });
+        let entries: Vec<_> = entries.collect();
+        let (last, before) = entries.split_last().unwrap();
+        assert_eq!(before.iter().filter(|entry| is_intact_record(entry)).count(), 100);
+        assert_eq!(last.as_ref().unwrap_err().to_string(), "a bad sector");
     }
 }
