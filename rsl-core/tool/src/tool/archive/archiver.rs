@@ -30,6 +30,8 @@ const IDENTITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// An obstacle is reported when it has lasted this long, and again after the second time.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 const REPORT_EVERY: Duration = Duration::from_secs(60);
+/// How long `--once` waits for the log to reach a base that it has copied. That covers the next status round.
+const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a stopping archiver waits for the copy of a base to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -328,7 +330,10 @@ impl Archiver<'_> {
     ) -> Result<bool, Failure> {
         let is_late = moved.elapsed() >= self.args.timeout;
         if *bases == State::Settled && self.store.needed_base().is_none() && has_reached {
-            if Confirmer::is_waiting(&self.store, view) && !is_late {
+            // A base that was saved during the run is ahead of the log, and no older base leads to it yet.
+            let newest_base = self.store.bases().last().map(|base| base.decree);
+            let awaits_log = newest_base > self.store.position() && moved.elapsed() < LOG_TIMEOUT;
+            if (awaits_log || Confirmer::is_waiting(&self.store, view)) && !is_late {
                 return Ok(false);
             }
             if let Some(base) = self.store.unconfirmed_base() {
