@@ -64,7 +64,7 @@ impl Files {
 fn used_len(path: &Path) -> Result<u64> {
     const ZEROES: [u8; 512] = [0; 512];
     let bytes = fs::read(path)?;
-    let last_used = bytes.chunks(ZEROES.len()).rposition(|page| page != ZEROES);
+    let last_used = bytes.chunks(ZEROES.len()).rposition(|page| *page != ZEROES[..page.len()]);
     Ok(last_used.map_or(0, |page| bytes.len().min((page + 1) * ZEROES.len())) as u64)
 }
 
