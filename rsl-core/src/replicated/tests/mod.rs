@@ -119,6 +119,12 @@ fn until(mut holds: impl FnMut() -> bool) -> impl Future<Output = ()> {
     }
 }
 
+/// The full members can found a set before its witness votes. If one then stops, the set waits for it.
+async fn until_voting(witness: &Witness) {
+    let follows = |status: crate::engine::Status| status.role == crate::engine::Role::Secondary;
+    until(|| witness.replica().status().is_some_and(follows)).await;
+}
+
 /// Writes at the leader until it is answered.
 async fn write(set: &[Replicated<Texts>], command: &str) -> String {
     loop {

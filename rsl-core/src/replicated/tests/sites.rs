@@ -62,8 +62,9 @@ async fn the_lead_returns_to_the_highest_member() {
 async fn a_full_member_gets_the_whole_state_from_the_witness() {
     let (place, all) = (Place::new(), two_and_a_witness());
     let set = [start(&place.0, 1, &all).await, start(&place.0, 2, &all).await];
-    let _witness = witness(&place.0, &all);
+    let witness = witness(&place.0, &all);
     write(&set, "a=1").await;
+    until_voting(&witness).await;
     assert!(!set[leader(&set).await].transfer_leadership_to(all[2].id()).await);
     assert_eq!(set[0].members().iter().map(Member::is_witness).collect::<Vec<_>>(), [false, false, true]);
 

@@ -12,6 +12,7 @@ async fn start(place: Place, builds: [Build; 2]) -> (InMemory, Witness) {
     for (member, build) in builds.into_iter().enumerate() {
         set.install(member, build).await;
     }
+    until_voting(&witness).await;
     (set, witness)
 }
 
