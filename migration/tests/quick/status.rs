@@ -3,24 +3,24 @@
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener};
 use std::process::Command;
-use std::thread::JoinHandle;
+use std::sync::mpsc::{self, Receiver};
 
 use migration::host::ports;
 use rsl_core::types::{Ballot, Decree, DirectoryId, MemberId, Position, ProtocolVersion, SetId};
 use rsl_core_protocol::wire::{Announcement, Header, LogRange, Message, StatusResponse};
 use serde_json::Value;
 
-fn learn_port(version: ProtocolVersion, id: &str) -> (String, JoinHandle<Vec<u8>>) {
+fn learn_port(version: ProtocolVersion, id: &str) -> (String, Receiver<Vec<u8>>) {
     learn_port_of(version, id, None)
 }
 
-/// Starts a fake learn port that answers one request with a status in `version`. Without an
-/// announcement it imitates a legacy replica. Its thread returns the request.
+/// Starts a fake learn port that answers each request with a status in `version`. Without an
+/// announcement it imitates a legacy replica. The receiver gets the requests.
 fn learn_port_of(
     version: ProtocolVersion,
     id: &str,
     announcement: Option<Announcement>,
-) -> (String, JoinHandle<Vec<u8>>) {
+) -> (String, Receiver<Vec<u8>>) {
     changed_learn_port(version, id, announcement, |_| {})
 }
 
@@ -30,8 +30,10 @@ fn changed_learn_port(
     id: &str,
     announcement: Option<Announcement>,
     change: fn(&mut StatusResponse),
-) -> (String, JoinHandle<Vec<u8>>) {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+) -> (String, Receiver<Vec<u8>>) {
+    // If the answer is slow, the tool asks again, and asks the next port too. No other test may have that.
+    let lease = ports::lease(1).unwrap().remove(0);
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, lease.first())).unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let member = MemberId::from_bytes(id.as_bytes()).unwrap();
     let ballot = Ballot::new(7, member);
@@ -57,14 +59,19 @@ fn changed_learn_port(
     };
     change(&mut response);
     let answer = Message::StatusResponse(response).encode_announcing(announcement.as_ref()).unwrap();
-    let served = std::thread::spawn(move || {
-        let (mut stream, _) = listener.accept().unwrap();
-        let mut request = vec![0; 48];
-        stream.read_exact(&mut request).unwrap();
-        stream.write_all(&answer).unwrap();
-        request
+    let (seen, requests) = mpsc::channel();
+    std::thread::spawn(move || {
+        let _lease = lease;
+        for mut stream in listener.incoming().map_while(Result::ok) {
+            let mut request = vec![0; 48];
+            // The tool ends with its first answer, and leaves its other connections.
+            if stream.read_exact(&mut request).is_ok() {
+                _ = seen.send(request);
+                _ = stream.write_all(&answer);
+            }
+        }
     });
-    (address, served)
+    (address, requests)
 }
 
 /// The answer may be in any version. The query uses a version that every replica can read [WIRE-34]
@@ -90,7 +97,7 @@ fn replicas_of_any_version_are_asked_and_shown() {
         assert_eq!(replica["checkpointSize"], 4096);
     }
     for request in [old_request, new_request] {
-        let request = Message::decode(&request.join().unwrap().into()).unwrap();
+        let request = Message::decode(&request.recv().unwrap().into()).unwrap();
         assert!(matches!(request, Message::StatusQuery(header) if header.version == ProtocolVersion::V1));
     }
 }
