@@ -148,7 +148,9 @@ impl Engine {
             Event::Ready(is_ready) => self.handover.claims.set_ready(is_ready),
             Event::SaveCheckpoint(decree) => self.checkpoints.order(&self.cx, decree),
             Event::OrderCheckpoint(decree) => self.checkpoints.order_for_operator(&self.cx, decree),
-            Event::Substitutes(offer) => self.checkpoints.set_offer_despite_damage(&self.cx, offer),
+            Event::Substitutes(offer) => {
+                self.checkpoints.set_offer_despite_damage(&self.cx, &self.proposer, offer)
+            }
             Event::DiskFull => self.lagging.on_disk_full(),
             Event::Writes(writes) => self.on_writes(writes),
             Event::GiveUpHeld => self.give_up_held(),

@@ -6,6 +6,7 @@
 
 use super::Checkpointing;
 use crate::engine::context::{Context, Role};
+use crate::engine::proposer::Proposer;
 use crate::types::Decree;
 use crate::wire::LogRange;
 
@@ -54,14 +55,20 @@ impl Checkpointing {
 
     /// Sets what this replica offers in place of damaged files. If the newest checkpoint is among them, also
     /// requests a new one.
-    pub(in crate::engine) fn set_offer_despite_damage(&mut self, cx: &Context, offer: Option<LogRange>) {
+    pub(in crate::engine) fn set_offer_despite_damage(
+        &mut self,
+        cx: &Context,
+        proposer: &Proposer,
+        offer: Option<LogRange>,
+    ) {
         self.offer_despite_damage = offer;
         if !self.newest_is_damaged() {
             return;
         }
-        // A candidate must not save, because it may be a primary whose state holds uncommitted
-        // changes [V7-42].
-        if cx.role == Role::Preparing {
+        // A primary that prepares again must not save, because its state may hold uncommitted
+        // changes [V7-42]. Any other candidate saves: it may need the vote of the member that waits for
+        // this checkpoint.
+        if cx.role == Role::Preparing && proposer.is_primary() {
             return;
         }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::harness::{TestReplica, at, ballot, header, settings};
-use crate::engine::{CheckpointInfo, Command, Event, Parameters, SaveOutcome};
+use super::harness::{TestReplica, at, ballot, header, settings, status_response};
+use crate::engine::{CheckpointInfo, Command, Event, Parameters, Role, SaveOutcome};
 use crate::types::Decree;
 use crate::wire::{Heartbeat, LogRange, Named};
 
@@ -66,4 +66,26 @@ fn a_primary_copies_a_damaged_checkpoint_again() {
     replica.give(vec![Event::Substitutes(Some(OLDER))]);
     assert_eq!(replica.engine.status().copy_at, Some(Decree(4)));
     assert!(replica.engine.is_replacing_files() && !replica.engine.status().saving);
+}
+
+/// The member whose promise it needs may be waiting for this checkpoint [XFER-56].
+#[test]
+fn a_candidate_saves_a_damaged_checkpoint_again() {
+    let mut replica = with_checkpoint(4, true);
+    replica.command(Command::AttemptPromotion);
+    replica.receive(2, status_response(at(5, 3, 2), at(5, 3, 2), 2, 0));
+    replica.give(vec![Event::Substitutes(Some(OLDER))]);
+    assert_eq!(replica.engine.role(), Role::Preparing);
+    assert!(replica.engine.status().saving);
+}
+
+/// Its state may hold changes that are not committed [V7-42] [XFER-56].
+#[test]
+fn a_primary_that_prepares_again_does_not_save_a_damaged_checkpoint() {
+    let mut replica = with_checkpoint(4, false);
+    replica.become_primary();
+    replica.engine.prepare();
+    replica.give(vec![Event::Substitutes(Some(OLDER))]);
+    assert_eq!(replica.engine.role(), Role::Preparing);
+    assert!(!replica.engine.status().saving);
 }
