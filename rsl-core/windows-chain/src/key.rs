@@ -6,7 +6,7 @@ use std::{fmt, io};
 use rustls_cng::cert::CertContext;
 use rustls_cng::key::NCryptKey;
 use windows_sys::Win32::Security::Cryptography::{
-    CERT_CONTEXT, CERT_KEY_PROV_INFO_PROP_ID, CERT_NCRYPT_KEY_SPEC, CRYPT_ACQUIRE_ONLY_NCRYPT_KEY_FLAG,
+    CERT_KEY_PROV_INFO_PROP_ID, CERT_NCRYPT_KEY_SPEC, CRYPT_ACQUIRE_ONLY_NCRYPT_KEY_FLAG,
     CRYPT_ACQUIRE_SILENT_FLAG, CRYPT_KEY_PROV_INFO, CertGetCertificateContextProperty,
     CryptAcquireCertificatePrivateKey, CryptReleaseContext,
 };
@@ -65,7 +65,7 @@ pub fn private_key(certificate: &CertContext) -> Result<NCryptKey, KeyError> {
     // the caller owns the handle.
     let is_open = unsafe {
         CryptAcquireCertificatePrivateKey(
-            context(certificate),
+            certificate.inner(),
             flags,
             null(),
             &mut handle,
@@ -88,7 +88,7 @@ pub fn private_key(certificate: &CertContext) -> Result<NCryptKey, KeyError> {
 
 /// The name of the provider of the certificate's key, or `None` if the certificate refers to no key.
 fn provider(certificate: &CertContext) -> Option<String> {
-    let (context, property) = (context(certificate), CERT_KEY_PROV_INFO_PROP_ID);
+    let (context, property) = (certificate.inner(), CERT_KEY_PROV_INFO_PROP_ID);
     let mut size = 0;
     // SAFETY: the context is alive. Without a buffer, the call writes only `size`.
     if unsafe { CertGetCertificateContextProperty(context, property, null_mut(), &mut size) } == 0 {
@@ -110,9 +110,4 @@ fn provider(certificate: &CertContext) -> Option<String> {
     // SAFETY: the name is in `buffer`, and nothing after its terminating 0 is read.
     let units = (0..).map(|index| unsafe { name.add(index).read() }).take_while(|unit| *unit != 0);
     Some(String::from_utf16_lossy(&units.collect::<Vec<_>>()))
-}
-
-/// `rustls-cng` declares the same structure with another version of `windows-sys`.
-fn context(certificate: &CertContext) -> *const CERT_CONTEXT {
-    std::ptr::from_ref(certificate.inner()).cast()
 }
