@@ -20,8 +20,23 @@ defaults:
     shell: bash
 
 jobs:
+  notices:
+    name: The licences of the linked crates
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v7
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: cargo xtask notices --target x86_64-pc-windows-msvc target/notices
+      - uses: actions/upload-artifact@v7
+        with:
+          name: notices
+          path: target/notices
+          if-no-files-found: error
+
   build:
     name: ManagedRSLib for Windows x64
+    needs: notices
     runs-on: windows-latest
     timeout-minutes: 60
     steps:
@@ -41,6 +56,10 @@ jobs:
           for /f "usebackq delims=" %%i in (`"%ProgramFiles(x86)%\Microsoft Visual Studio\Installer\vswhere.exe" -latest -property installationPath`) do set "STUDIO=%%i"
           call "%STUDIO%\VC\Auxiliary\Build\vcvars64.bat" || exit /b 1
           cl /nologo /EHsc /O2 /I ..\..\include /Fe:rsl-host.exe ..\..\compat-tests\cpp\host\main.cc rsl.dll.lib ws2_32.lib
+      - uses: actions/download-artifact@v8
+        with:
+          name: notices
+          path: target/release
       - run: dotnet pack csharp-bindings/ManagedRSLib -warnaserror
       - name: Check the host with the tool, both from the package
         run: |

@@ -284,7 +284,7 @@ fn compile(out: &Path, extension: &str, release: bool, compiler: impl Fn() -> Co
         library.arg("-target:library").arg(option("-doc:", &assembly.with_extension("xml")));
         library.arg(option("-resource:", &kept_by_trimming()));
         library.args(is_signed.then(strong_name));
-        library.arg("-define:HAS_COMMIT").arg(&product_version);
+        library.arg(&product_version);
         native::run(library.arg(sources("ManagedRSLib")).arg(option("-out:", assembly)))?;
     }
     for program in PROGRAMS {

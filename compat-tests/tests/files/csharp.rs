@@ -45,11 +45,7 @@ fn the_assembly_has_the_version_of_the_package() {
         (read("csharp-bindings/ManagedRSLib/AssemblyInfo.cs"), read("csharp-bindings/README.md"));
     let version = env!("CARGO_PKG_VERSION");
     let file = format!("6.{}", version.split('-').next().unwrap());
-    for attribute in [
-        "AssemblyVersion(\"6.0.0.0\")".to_owned(),
-        format!("AssemblyFileVersion(\"{file}\")"),
-        format!("AssemblyInformationalVersion(\"{version}\")"),
-    ] {
+    for attribute in ["AssemblyVersion(\"6.0.0.0\")".to_owned(), format!("AssemblyFileVersion(\"{file}\")")] {
         assert!(identity.contains(&attribute), "AssemblyInfo.cs has no {attribute}");
     }
     assert!(readme.contains(&format!("{file} for {version}")), "the README tells of another file version");

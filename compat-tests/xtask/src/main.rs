@@ -49,7 +49,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::checks::{clause, clauses, header, scenarios, spec, tidy};
-use crate::packages::{crates, dist, install, linux, nuget};
+use crate::packages::{crates, dist, install, licences, linux, nuget};
 use crate::platforms::{arm, guest, macos, windows};
 use crate::suites::{coverage, cpp, dotnet, instructions, mutants, readme, sanitize};
 
@@ -167,6 +167,16 @@ enum Command {
     /// Make the NuGet packages ManagedRSLib and Rsl.Replicated in target/dotnet/package/, and use them in
     /// small projects.
     Nuget,
+    /// Write the licences of the crates that are linked into the library and the tool. `dotnet pack` takes
+    /// them from beside the native files.
+    Notices {
+        /// The system that the native files are for.
+        #[arg(long, default_value = "host-tuple", value_name = "TRIPLE")]
+        target: String,
+        /// Where to write them.
+        #[arg(default_value = "target/release")]
+        directory: std::path::PathBuf,
+    },
     /// Type the blocks of docs/FFI.md that bring up a service in Rust, C# and C++, and see the services work.
     Readme,
     /// Count the instructions of a write at a leader and at a follower, and print the change since the
@@ -233,6 +243,7 @@ fn main() -> ExitCode {
         Command::Release { only } => nightly::release(only),
         Command::Guest { rsl, only } => guest::run(rsl, only),
         Command::Nuget => nuget::run(false),
+        Command::Notices { target, directory } => licences::write(&target, &directory).map(|()| true),
         Command::Readme => readme::run(),
         Command::Instructions { record, program } => instructions::run(record, program).map(|()| true),
         Command::Mutants(options) => mutants::run(&options),

@@ -105,9 +105,10 @@ pub(crate) fn windows_archive(processor: Processor, output: &Path) -> Result<Pat
 fn notices(target: &str) -> Result<[Entry; 2]> {
     let notice =
         |name: &str, content| Entry { path: format!("share/doc/rsl/{name}"), content, executable: false };
+    let [crates, rust] = licences::FILES;
     Ok([
-        notice("THIRD-PARTY.md", Content::Text(licences::notice(target)?)),
-        notice("RUST-COPYRIGHT.html", Content::File(licences::standard_library()?)),
+        notice(crates, Content::Text(licences::notice(target)?)),
+        notice(rust, Content::File(licences::standard_library()?)),
     ])
 }
 

@@ -54,6 +54,18 @@ struct Kind {
     kind: Option<String>,
 }
 
+/// The names of the files with the [`notice`], and with the notices of the [`standard_library`].
+pub(crate) const FILES: [&str; 2] = ["THIRD-PARTY.md", "RUST-COPYRIGHT.html"];
+
+/// Writes the [`FILES`] for a build for `target` into `directory`.
+pub(crate) fn write(target: &str, directory: &Path) -> Result<()> {
+    fs::create_dir_all(directory)?;
+    let [crates, rust] = FILES.map(|name| directory.join(name));
+    fs::write(crates, notice(target)?)?;
+    fs::copy(standard_library()?, rust)?;
+    Ok(())
+}
+
 /// The notice: a table of the crates that are linked into the packages for `target`, then every licence text
 /// once.
 ///

@@ -17,7 +17,7 @@ use crate::base::tools::tool;
 use crate::packages::contents::VERSION;
 use crate::packages::dotnet_pack::{NativeFile, THIS_SYSTEM, no_registry, pack};
 use crate::packages::linux::{self, Processor};
-use crate::packages::{nuget_samples, windows_arm};
+use crate::packages::{licences, nuget_samples, windows_arm};
 
 const PROJECT_FILE: &str = "csharp-bindings/ManagedRSLib/ManagedRSLib.csproj";
 
@@ -84,7 +84,7 @@ pub(crate) fn add_steps(steps: &mut Steps) {
             ("win-arm64", &["rsl.dll", "rsl.exe", "rsl.dll.lib"]),
         ] {
             fs::create_dir(built.join(runtime))?;
-            for name in names {
+            for name in names.iter().chain(&licences::FILES) {
                 let file = NativeFile::new(runtime, name, &built.join(runtime));
                 fs::write(&file.built, format!("{name} for {runtime}"))?;
                 natives.push(file);
@@ -150,12 +150,12 @@ fn natives(complete: bool) -> Result<Vec<NativeFile>> {
     let for_linux = [("librsl.so", "librsl.so"), ("rsl", "rsl")];
     let for_windows = [("rsl.dll", "rsl.dll"), ("rsl.exe", "rsl.exe"), ("rsl.dll.lib", "rsl.lib")];
     let with_static = [&for_windows[..], &[("rsl.lib", STATIC_MSVC)]].concat();
-    let mut natives = Vec::new();
-    for (runtime, directory, names) in [
-        (THIS_SYSTEM, linux::build(Processor::X86)?, &for_linux[..]),
-        ("linux-arm64", linux::directory(Processor::Arm), &for_linux),
-        (WINDOWS, compat_support::windows::directory(), &with_static),
-        ("win-arm64", windows_arm::directory(), &for_windows),
+    let (mut natives, staged) = (Vec::new(), fresh("native")?);
+    for (runtime, target, directory, names) in [
+        (THIS_SYSTEM, &*Processor::X86.linux(), linux::build(Processor::X86)?, &for_linux[..]),
+        ("linux-arm64", &Processor::Arm.linux(), linux::directory(Processor::Arm), &for_linux),
+        (WINDOWS, compat_support::windows::TARGET, compat_support::windows::directory(), &with_static),
+        ("win-arm64", windows_arm::TARGET, windows_arm::directory(), &for_windows),
     ] {
         if directory.join(names[0].1).is_file() {
             natives.extend(names.iter().map(|(name, here)| NativeFile {
@@ -163,12 +163,12 @@ fn natives(complete: bool) -> Result<Vec<NativeFile>> {
                 name,
                 built: directory.join(here),
             }));
+            natives.extend(notices(runtime, target, &staged)?);
         } else {
             ensure!(!complete, "{} has no library: cargo xtask dist", directory.display());
             println!("without {runtime}, which cargo xtask dist builds");
         }
     }
-    let staged = fresh("native")?;
     for library in natives.iter_mut().filter(|file| file.name == "librsl.so") {
         // The installed library has its version in its name. Mono asks for the plain one, and takes a library
         // that is loaded only if it is called so.
@@ -180,12 +180,20 @@ fn natives(complete: bool) -> Result<Vec<NativeFile>> {
     Ok(natives)
 }
 
+/// Writes the licences of others for the build of one system, below `staged`.
+fn notices(runtime: &'static str, target: &str, staged: &Path) -> Result<[NativeFile; 2]> {
+    let directory = staged.join("notices").join(runtime);
+    licences::write(target, &directory)?;
+    Ok(licences::FILES.map(|name| NativeFile::new(runtime, name, &directory)))
+}
+
 /// Where the package must have each native file, and the file itself.
 fn places(natives: &[NativeFile]) -> Vec<(String, &Path)> {
     let mut places = Vec::new();
     for file @ NativeFile { runtime, name, built } in natives {
         let place = match *name {
             _ if file.is_library() => format!("runtimes/{runtime}/native/{name}"),
+            _ if licences::FILES.contains(name) => format!("notices/{runtime}/{name}"),
             "rsl.dll.lib" => format!("build/native/lib/{runtime}/rsl.lib"),
             "rsl.lib" => format!("build/native/lib/{runtime}/{STATIC_MSVC}"),
             _ => format!("tools/{runtime}/{name}"),
@@ -209,6 +217,9 @@ fn check(package: &Path, natives: &[NativeFile]) -> Result<PathBuf> {
     }
     let assemblies: Vec<PathBuf> = files(&unpacked.join("lib"))?;
     ensure!(assemblies.len() == 4, "more below lib than the assembly and its comments: {assemblies:?}");
+    let assembly = fs::read(unpacked.join("lib/net40/ManagedRSLib.dll"))?;
+    let has_commit = String::from_utf8_lossy(&assembly).contains(&format!("{VERSION}+"));
+    ensure!(has_commit || !root().join(".git").exists(), "the product version names no commit");
     let described = fs::read_to_string(unpacked.join("ManagedRSLib.nuspec"))?;
     for text in [
         "<id>ManagedRSLib</id>",
@@ -225,7 +236,8 @@ fn check(package: &Path, natives: &[NativeFile]) -> Result<PathBuf> {
         ensure!(packed == fs::read(built)?, "{place} is not {}", built.display());
     }
     let mut packed = files(&unpacked)?;
-    let directories = ["runtimes", "tools", "build/native/lib"].map(|directory| unpacked.join(directory));
+    let directories =
+        ["runtimes", "tools", "notices", "build/native/lib"].map(|directory| unpacked.join(directory));
     packed.retain(|file| directories.iter().any(|directory| file.starts_with(directory)));
     ensure!(packed.len() == places.len(), "more native files than were built: {packed:?}");
     Ok(unpacked)
