@@ -19,7 +19,7 @@ static partial class ArrivalTests
         await Refuses(new Box<IEnumerable<string>>(twice.Where(new HashSet<string>().Add)), "$.Value of the Box is a sequence", "[.. items]");
         await Refuses(new Counted { Items = twice.Where(new HashSet<string>().Add) }, "$.Items of the Counted is a sequence");
         await Refuses(new Box<HashSet<string>>(new(StringComparer.OrdinalIgnoreCase)), "$.Value ", "default comparer");
-        await Refuses(new Dictionary<string, object> { ["tea"] = 1 }, "$[\"tea\"] ", "SerializeToElement");
+        await Refuses(new Dictionary<string, object> { ["tea"] = 1 }, "$[\"tea\"] ", "[field: NonSerialized]");
         await Refuses(new[] { new Basket(), new Basket().With(5) }, "$[1].items ", "[JsonInclude]", "[NonSerialized]");
         await Refuses(new Box<Money>(new(900)), "$.Value.Amount ", "[JsonConstructor]");
         await Refuses(new Stack<int>([1, 2]), "JSON reverses a stack");
@@ -32,9 +32,19 @@ static partial class ArrivalTests
         const string Json = """{"Value":{"tea":1}} """;
         Dictionary<string, object> loose = new() { ["tea"] = 1 };
         Equal(Json, await Logged(() => new Function<Unchecked, long>(_ => 0), new Unchecked(loose)));
-        Equal(Json, await Logged(() => new Function<Box<object>, long>(_ => 0), new Box<object>(JsonSerializer.SerializeToElement(loose))));
         Equal(Json, await Logged(() => new Lenient<Box<object>>(), new Box<object>(loose)));
         Equal(Json, await Logged(() => new Function<Caseless, long>(_ => 0), new Caseless(new() { ["tea"] = 1 })));
+    }
+
+    /// <summary>With its default options, SerializeToElement would drop the fields of the tuple before the comparison sees them.</summary>
+    [Test]
+    static async Task TheCuresForAnObjectKeepItsFields()
+    {
+        const string Json = """{"Value":{"tea":{"Item1":1,"Item2":2}}} """;
+        Dictionary<string, object> loose = new() { ["tea"] = (1, 2) };
+        JsonSerializerOptions options = new() { IncludeFields = true };
+        Equal(Json, await Logged(() => new Function<Unchecked, long>(_ => 0), new Unchecked(loose)));
+        Equal(Json, await Logged(() => new Function<Box<object>, long>(_ => 0), new Box<object>(JsonSerializer.SerializeToElement(loose, options))));
     }
 
     [Test]

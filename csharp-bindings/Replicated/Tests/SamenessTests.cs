@@ -24,6 +24,7 @@ static class SamenessTests
         await judge.Differs(0.0, -0.0);
         await judge.Differs(1.0m, 1.00m);
         await judge.Same(decimal.Add(-5.0m, 5.0m), 0.0m);
+        await judge.Same(decimal.Subtract(1.5m, 1.5m), 0m);
         await judge.Differs(DateTime.UnixEpoch, DateTime.SpecifyKind(DateTime.UnixEpoch, DateTimeKind.Unspecified));
         await judge.Differs(DateTimeOffset.UnixEpoch, DateTimeOffset.UnixEpoch.ToOffset(TimeSpan.FromHours(1)));
         await judge.Differs(new Uri("http://a/#one"), new Uri("http://a/#two"));

@@ -35,8 +35,8 @@ internal sealed class Difference
         + $"[JsonObjectCreationHandling(JsonObjectCreationHandling.Populate)]. {HowToRestore}");
 
     internal static Difference OfComparer { get; } = new(
-        "comes back from the codec with another comparer. Pass a collection with the default comparer. If the receiver needs this one, "
-        + "let the constructor or the setter copy the items into a collection that has it.");
+        "comes back from the codec with another comparer. Copy the items, in their order, into an unsorted collection with the default "
+        + "comparer. If the receiver needs this one, let the constructor or the setter copy the items into a collection that has it.");
 
     internal static Difference OfSequence { get; } = new(
         "is a sequence that gives other items when it runs again. Pass a list of its items, as in [.. items].");
@@ -59,7 +59,8 @@ internal sealed class Difference
     internal static Difference OfClass(Type own, Type decoded) => new(
         $"has the type {TypeCheck.NameOf(own)}, and comes back from the codec as {TypeCheck.NameOf(decoded)}. "
         + (decoded == typeof(System.Text.Json.JsonElement)
-            ? "Declare its real type in place of object, or pass what JsonSerializer.SerializeToElement makes of it."
+            ? "Declare its real type in place of object. If a JsonElement may arrive, give the field that holds it [NonSerialized], or the "
+                + "auto-property [field: NonSerialized], which changes no bytes."
             : "Pass an object of the type that comes back."));
 
     internal static Difference TooDeep(int limit) => new($"lies below more than {limit} objects. Keep them in a list.");

@@ -19,8 +19,8 @@ internal static class ScalarRules
         [typeof(Half)] = Real<Half>(),
         [typeof(float)] = Real<float>(),
         [typeof(double)] = Real<double>(),
-        // The sign of a zero does not count. JSON drops it, and a sum as plain as -5m + 5m has it.
-        [typeof(decimal)] = new Custom<decimal>(static (one, other) => one == other && one.Scale == other.Scale),
+        // All zeroes are the same. JSON drops the sign of -5m + 5m, and may leave out 1.5m - 1.5m as a default value.
+        [typeof(decimal)] = new Custom<decimal>(static (one, other) => one == other && (one == 0 || one.Scale == other.Scale)),
         [typeof(DateTime)] = new Custom<DateTime>(static (one, other) => one == other && one.Kind == other.Kind),
         [typeof(DateTimeOffset)] = new Custom<DateTimeOffset>(static (one, other) => one.EqualsExact(other)),
         [typeof(Uri)] = new Custom<Uri>(
