@@ -63,7 +63,7 @@ pub use self::service::{Order, ServiceStatus};
 use crate::engine::{Command, CreditFor, DEFAULT_PRIORITY, Engine, Event, Parameters, Restart, StopReason};
 use crate::shared::NodeState;
 use crate::start::Started;
-use crate::types::Instant;
+use crate::types::{Decree, Instant};
 
 /// The settings of a node. The fields have the names of the service's settings.
 #[derive(Clone, Debug)]
@@ -190,6 +190,9 @@ fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Star
     restart.lacks_state = state.progress.lacks_state();
     settings.engine.stores_state = state.stored.is_on();
     settings.engine.is_witness = state.service.is_witness();
+    // Neither a witness nor a store that has outlived its log executes the old entries again [XFER-62].
+    let would_replay = !settings.engine.is_witness && state.stored.skips_through() == Decree::ZERO;
+    settings.engine.begins_from_checkpoint = state.service.is_on() && would_replay;
     if settings.engine.is_witness {
         // A restart at the end of its term would take a vote from a set that has none to spare.
         settings.engine.steps_down_in_place = true;

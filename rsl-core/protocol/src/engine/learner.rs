@@ -19,6 +19,7 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use super::acceptor::Acceptor;
+use super::bootstrap::is_bootstrapped;
 use super::claims::{Claim, Claims, Subject};
 use super::context::{Context, Role};
 use super::effect::{Effect, FetchId, FetchKind};
@@ -37,6 +38,10 @@ use silent::SilentSources;
 /// After this many fetches from one member have returned nothing, the replica assumes that the member lacks
 /// the needed log entries [HARD-372].
 const MAX_EMPTY_FETCHES: u32 = 2;
+
+/// After this many copies of a checkpoint have failed or were cancelled, an empty replica takes a log if it
+/// can get one [XFER-62].
+const MAX_PREFERRED_COPIES: u32 = 3;
 
 /// How long a replica waits for the remaining answers before it chooses a checkpoint.
 const MAX_ANSWER_WAIT: Duration = Duration::from_millis(250);
@@ -203,6 +208,8 @@ pub(super) struct Learner {
     vote_fetch: Option<VoteFetch>,
     /// The running copy of a checkpoint, if any.
     checkpoint_copy: Option<CheckpointCopy>,
+    /// How many such copies have begun. One that succeeds ends the run of this engine.
+    copies_begun: u32,
     /// The members whose last fetch has timed out or was cancelled.
     silent: SilentSources,
     answer_wait: AnswerWait,
@@ -296,6 +303,12 @@ impl Learner {
     /// Returns true if the log of `source` may still hold the entries that this replica needs.
     pub(super) fn may_have_log(&self, source: MemberId) -> bool {
         self.empty_fetches.get(&source).is_none_or(|count| *count < MAX_EMPTY_FETCHES)
+    }
+
+    /// Whether this replica copies a checkpoint even from a member that has the whole log. A replay of that
+    /// log could arrive at a state that an operator has given up [XFER-62].
+    pub(super) fn prefers_checkpoint(&self, cx: &Context) -> bool {
+        cx.settings.begins_from_checkpoint && !is_bootstrapped(cx) && self.copies_begun < MAX_PREFERRED_COPIES
     }
 
     /// Whether `member` has answered in the current round of status queries.
@@ -444,6 +457,7 @@ impl Learner {
     pub(super) fn start_copy(&mut self, cx: &Context, out: &mut Emitter, source: Source) {
         self.silent.remove(source.member);
         self.end_answer_wait();
+        self.copies_begun = self.copies_begun.saturating_add(1);
         let id = out.fetch_checkpoint(cx, source.learn_address, &source.log);
         self.checkpoint_copy =
             Some(CheckpointCopy { id, source: source.member, decree: source.log.checkpointed_decree });

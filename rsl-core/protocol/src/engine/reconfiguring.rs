@@ -259,11 +259,14 @@ impl Engine {
     }
 
     /// Returns true if this replica should fetch the log of the member that sent `join`. Returns false if
-    /// earlier fetches made no progress and that member's checkpoint is recent enough to copy instead.
+    /// that member's checkpoint is recent enough to copy instead, and either earlier fetches made no progress
+    /// or this replica begins from a checkpoint [XFER-62].
     fn prefers_log_of_inviter(&self, join: &Join) -> bool {
         // A member without a checkpoint reports decree 0.
         let min_useful_checkpoint = self.window.first_decree_to_fetch(&self.cx).max(Decree(1));
-        self.learner.may_have_log(join.header.member) || join.log.checkpointed_decree < min_useful_checkpoint
+        let wants_log =
+            self.learner.may_have_log(join.header.member) && !self.learner.prefers_checkpoint(&self.cx);
+        wants_log || join.log.checkpointed_decree < min_useful_checkpoint
     }
 
     /// Whether this member should catch up from the sender of `join`, which is an invitation to a later

@@ -117,6 +117,8 @@ pub struct Parameters {
     pub waits_for_all_founders: bool,
     /// A new service begins a set from the empty state only on purpose [V7-69].
     pub is_new_service: bool,
+    /// While its log is empty, this replica prefers a checkpoint to a log [XFER-62].
+    pub begins_from_checkpoint: bool,
     /// The capacities of the internal tables and queues. Only tests change them.
     pub limits: Limits,
 }
@@ -165,6 +167,7 @@ impl Parameters {
             credit: CreditFor::Nothing,
             waits_for_all_founders: false,
             is_new_service: false,
+            begins_from_checkpoint: false,
             limits: Limits::DEFAULT,
         }
     }

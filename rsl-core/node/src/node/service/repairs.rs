@@ -394,6 +394,10 @@ impl Service {
                     tracing::warn!("the repair is complete: this replica has the state of another member");
                     RareBranch::StateTaken.reached();
                     repairs.pending = None;
+                    if !is_saved() {
+                        // Only a checkpoint makes an empty member copy this store [XFER-62].
+                        cx.events.push(Event::SaveCheckpoint(needed));
+                    }
                 } else if is_periodic {
                     cx.events.push(Event::SaveCheckpoint(needed));
                 }

@@ -2,8 +2,9 @@
 //!
 //! While a replica is behind, the votes that the primary sends wait in a *cache*, because a gap separates
 //! them from the log. In order of preference, the replica fetches a log that closes this gap, any other log
-//! that is ahead, or a checkpoint. A member that claims to be ahead but cannot supply anything is ignored for
-//! a while (`Claims`), and so is one whose last fetch has timed out (`silent.rs`).
+//! that is ahead, or a checkpoint. Only an empty member of a `Replicated` tries a checkpoint first. A member
+//! that claims to be ahead but cannot supply anything is ignored for a while (`Claims`), and so is one whose
+//! last fetch has timed out (`silent.rs`).
 
 use super::distances::{SAME_SITE, is_worth_measuring};
 use super::{Learner, MemberStatus, RoundOutcome};
@@ -97,6 +98,20 @@ impl Learner {
         }
         if logs.is_empty() {
             logs = self.logs_ahead_of(cx, window, &answers.counted, own);
+        }
+        if !logs.is_empty() && self.prefers_checkpoint(cx) {
+            // A member that has not answered yet may be the only one with a checkpoint.
+            if self.waits_for_answers(cx) {
+                return Choice::Made(RoundOutcome::Undecided);
+            }
+            // Only the members with the whole log count. During an upgrade, any other one may offer a
+            // checkpoint that the earlier build cannot load [V7-63] [XFER-62].
+            let Some(best) = self.best_checkpoints(cx, out, claims, window, &logs, &logs) else {
+                return Choice::Made(RoundOutcome::Undecided);
+            };
+            if let Some(answer) = prng.choose(&best) {
+                return Choice::Made(RoundOutcome::CopyState(answer.source()));
+            }
         }
         if !logs.is_empty() {
             return self.choose_log(cx, prng, window, logs);

@@ -6,7 +6,7 @@ use super::harness::{TestReplica, at, ballot, configuration, header, prepare, re
 use super::learner::{answer, fetch, fetch_after_wait};
 use crate::engine::{CheckpointInfo, Command, Event, FetchId, FetchOutcome, Parameters, Role};
 use crate::format::Record;
-use crate::types::Decree;
+use crate::types::{Ballot, Decree, Position};
 use crate::wire::{Header, Join, LogRange, Message};
 
 /// It has accepted decree 5.
@@ -299,4 +299,54 @@ fn an_election_does_not_wait_for_the_choice_of_a_checkpoint() {
     }
     replica.receive(3, prepare(at(5, 3, 3), 3));
     assert_eq!(replica.engine.status().promised, ballot(3, 3));
+}
+
+fn empty(begins_from_checkpoint: bool) -> TestReplica {
+    let disk = recovered(&configuration(1..=3), Position::default(), Ballot::EMPTY);
+    TestReplica::new(Parameters { begins_from_checkpoint, ..settings(1) }, disk, 1)
+}
+
+/// Lets each copy fail. Returns their sources and decrees up to the first fetch of a log. `prompt` runs
+/// before each transfer.
+fn copies_before_log(replica: &mut TestReplica, prompt: impl Fn(&mut TestReplica)) -> Vec<(u8, u64)> {
+    let mut copies = Vec::new();
+    loop {
+        prompt(replica);
+        let (fetch, source, checkpoint) = fetch(replica).unwrap();
+        let Some(decree) = checkpoint else { return copies };
+        copies.push((source, decree));
+        assert!(copies.len() < 10);
+        replica.give(vec![Event::FetchEnded { fetch, outcome: FetchOutcome::CheckpointFailed }]);
+    }
+}
+
+/// Each offer is the first decree of a log, and a checkpoint [XFER-62].
+#[test]
+fn an_empty_member_tries_the_checkpoints_before_the_whole_log() {
+    for (name, is_replicated, offers, expected) in [
+        ("the newest first", true, [(0, 12), (0, 15)], vec![(3, 15), (2, 12)]),
+        ("only the later answer has one", true, [(0, 0), (0, 15)], vec![(3, 15)]),
+        ("nobody has one", true, [(0, 0), (0, 0)], vec![]),
+        ("a held version, and a member without a way back", true, [(0, 0), (16, 15)], vec![]),
+        ("callbacks", false, [(0, 12), (0, 15)], vec![]),
+    ] {
+        let mut replica = empty(is_replicated);
+        for (member, (min, checkpoint)) in (2..).zip(offers) {
+            replica.receive(member, answer(at(20, 2, 2), Position::default(), member, min, checkpoint));
+        }
+        assert_eq!(copies_before_log(&mut replica, |_| ()), expected, "{name}");
+    }
+}
+
+/// [XFER-62]
+#[test]
+fn an_empty_member_tries_the_checkpoint_of_its_inviter_before_the_whole_log() {
+    let invite = |replica: &mut TestReplica| {
+        let header = Header { configuration: 2, ..header(at(10, 0, 0), 2) };
+        let log = LogRange { checkpointed_decree: Decree(15), checkpoint_size: 1000, ..LogRange::default() };
+        replica.wait(Duration::from_secs(10));
+        replica.receive(2, Message::Join(Join { header, learn_port: 1, log }));
+    };
+    assert_eq!(copies_before_log(&mut empty(true), invite), [(2, 15); 3]);
+    assert_eq!(copies_before_log(&mut empty(false), invite), []);
 }

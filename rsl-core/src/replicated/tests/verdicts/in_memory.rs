@@ -306,3 +306,19 @@ async fn a_kept_directory_of_an_upgrade_opens_with_either_build() {
         member.replica().unload();
     }
 }
+
+/// [XFER-62]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wiped_member_does_not_replay_into_the_state_that_was_given_up() {
+    let mut set = InMemory::start(3, OLD).await;
+    let odd = Build { mistake: 7, ..OLD };
+    set.install(2, odd).await;
+    set.write(0, RARE).await;
+    set.until_says(&[2], "it neither serves nor leads").await;
+    choose(&[set.at(0), set.at(1), set.at(2)], |sum| sum.0, RARE).await;
+    until(|| set.has_newer_form(0).is_some() && set.has_newer_form(1).is_some()).await;
+    set.stop(2).await;
+    std::fs::remove_dir_all(set.place.0.join("3")).unwrap();
+    set.install(2, odd).await;
+    set.all_have(RARE).await;
+}

@@ -181,3 +181,23 @@ async fn a_store_reports_the_version_in_which_its_digest_has_changed() {
     let state = findings(rollout.set.member(0)).service.unwrap().state.unwrap();
     assert_eq!(state.digest_since, NEW.version);
 }
+
+/// [XFER-62]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wiped_member_copies_the_chosen_store() {
+    let mut rollout = stores(3).await;
+    rollout.install(2, Build { mistake: 7, ..OLD }).await;
+    rollout.until_ready(&[0, 1, 2]).await;
+    rollout.set.member(0).write_anywhere(&RARE, TEST_TIMEOUT).await.unwrap();
+    rollout.until_says(&[2], "it neither serves nor leads").await;
+    choose(&[0, 1, 2].map(|member| rollout.set.member(member)), |stored| stored.0.0.0, RARE).await;
+    for member in 0..3 {
+        let directory = rollout.set.directory(member).join(format!("log/{member}"));
+        let is_checkpoint =
+            |file: std::fs::DirEntry| file.path().extension().is_some_and(|end| end == "codex");
+        until(|| directory.read_dir().unwrap().flatten().any(is_checkpoint)).await;
+    }
+    rollout.set.wipe(2).await;
+    rollout.until_ready(&[2]).await;
+    assert_eq!(rollout.set.member(2).read(|stored| stored.0.0.0).await, Ok(RARE));
+}

@@ -140,10 +140,13 @@ impl Service {
         // withdrawn build has saved.
         let to_supersede = if has_state { applied.withdrawn_checkpoint } else { Decree::ZERO };
         let to_save = applied.agreement.to_save.max(to_supersede);
+        let was_chosen = has_state && verdict.is_none() && applied.agreement.to_save > Decree::ZERO;
         drop(applied);
 
         self.judging.announce(cx, verdict);
-        if self.lacks_checkpoint(cx, to_save) {
+        // A store preserves itself, but an empty member copies it only if there is a checkpoint [XFER-62].
+        let has_none = || cx.files.current_checkpoint().unwrap_or_default() == Decree::ZERO;
+        if self.lacks_checkpoint(cx, to_save) || (was_chosen && has_none()) {
             cx.events.push(Event::SaveCheckpoint(to_save));
         }
 
