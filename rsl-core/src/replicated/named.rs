@@ -219,6 +219,12 @@ mod tests {
         assert!(!waits(&[("WaitForAllFounders", "False")]));
     }
 
+    /// [HARD-308]
+    #[test]
+    fn a_service_with_callbacks_cannot_bootstrap_a_member() {
+        assert!(!settings(&[]).unwrap().into_setup().unwrap().config.remote_bootstrap);
+    }
+
     /// [DEC-30]
     #[test]
     fn all_constructors_have_the_same_defaults() {

@@ -177,7 +177,8 @@ pub(super) fn members_of(set: &MemberSet) -> Vec<Member> {
 /// The defaults are those of [`ConfigBuilder::for_new_service`] and [`Setup::for_new_service`]. In addition,
 /// a new set [waits for all its founders](Setup::wait_for_all_founders), a leader
 /// [keeps its state](Setup::step_down_in_place) when it steps down, and a member
-/// [loads a copied state](Setup::reload_in_place) without a restart.
+/// [loads a copied state](Setup::reload_in_place) without a restart. It ignores the
+/// [`Bootstrap`](ConfigBuilder::remote_bootstrap) of a service with callbacks.
 ///
 /// A service's own file can hold the settings, because they implement `Deserialize`, with the names and the
 /// checks of [`named`](Settings::named). A value may also be a number or a boolean, and a list may be a

@@ -92,12 +92,15 @@ impl Config {
         self.new_defaults.chosen & (1 << row as usize) != 0
     }
 
-    /// Turns on what a `Replicated` has by default beyond other new services, unless the program has chosen.
+    /// Sets the defaults in which a `Replicated` differs from other new services, unless the program has
+    /// chosen.
     #[cfg(feature = "replicated")]
     pub(crate) const fn for_replicated(&mut self) {
         self.wait_for_all_founders |= !self.is_chosen(Row::wait_for_all_founders);
         self.step_down_in_place |= !self.is_chosen(Row::step_down_in_place);
         self.reload_in_place |= !self.is_chosen(Row::reload_in_place);
+        // Only a service with callbacks sends that message, and its set is of no use to a `Replicated`.
+        self.remote_bootstrap &= self.is_chosen(Row::remote_bootstrap);
     }
 
     /// Keeps `fast_failover` off by default if the program has set its own election delay. Such a program may

@@ -100,7 +100,7 @@ settings! {
         /// replica instead checks a flag, which the application sets with `set_accept_messages` [API-83].
         use_global_accept_flag: bool = "off", new "on", legacy "m_useGlobalAcceptMessagesFlag", under Ported;
         /// A replica without a set accepts the list of a member that bootstraps a new one, if that list names
-        /// both [HARD-308] [DEC-15].
+        /// both. `Replicated` turns it off [HARD-308] [DEC-15].
         remote_bootstrap: bool = "on", under Ported;
     }
 
