@@ -45,17 +45,20 @@
 // The replica has ended, or is being stopped.
 #define RSL_OUTCOME_STOPPED 6
 
-// The outcome is unknown: the command may have been applied, or may be applied later.
+// The outcome is unknown: the command may have been applied, or may be applied later. A repeat with the same
+// request number, or with the same key within its retention, is safe and can find that out.
 #define RSL_OUTCOME_UNKNOWN 7
 
 // A later request of the same client has been applied, so the answer to this request is no longer stored.
+// Do not retry, but read the state.
 #define RSL_OUTCOME_OUTDATED 8
 
-// The request has already been applied, but its answer can no longer be returned.
+// The request has already been applied, but its answer can no longer be returned. Do not retry, but read the
+// state.
 #define RSL_OUTCOME_ANSWER_LOST 9
 
-// The set no longer has a record of this client. The client's next request number must exceed the outcome's
-// field `number`.
+// The set no longer has a record of this client, so the request may have been applied. Do not retry, but
+// read the state. The client's next request number must exceed the outcome's field `number`.
 #define RSL_OUTCOME_FORGOTTEN 10
 
 // The state could not be brought up to date in time.
@@ -77,6 +80,10 @@
 // The request number was already used, and the set cannot tell whether for this command or for another. The
 // first command stands. Do not retry, but read the state.
 #define RSL_OUTCOME_MAYBE_OTHER_COMMAND 16
+
+// The retention of the idempotency key was over before the request could be applied, and an earlier attempt
+// may have been applied. The key now counts as new, so do not retry, but read the state. Since ABI 1.23.
+#define RSL_OUTCOME_KEY_EXPIRED 17
 
 // The call was cancelled with `rsl_cancel_wait`.
 #define RSL_OUTCOME_CANCELLED 100

@@ -34,6 +34,7 @@ enum class Code {
     OtherCommand = RSL_OUTCOME_OTHER_COMMAND,
     KeysFull = RSL_OUTCOME_KEYS_FULL,
     MaybeOtherCommand = RSL_OUTCOME_MAYBE_OTHER_COMMAND,
+    KeyExpired = RSL_OUTCOME_KEY_EXPIRED,
     Cancelled = RSL_OUTCOME_CANCELLED,  // The wait has ended by a Cancellation. A call with an effect continues.
     Stale = 101,  // This member has no state of the set, or for read_recent none that is recent enough.
     WrongSetting = RSL_E_CONFIG,  // The text names the setting as it was written.
@@ -44,8 +45,9 @@ enum class Code {
 // What a caller should do after a failure.
 enum class Advice {
     Retry,    // Nothing was executed, and a repeat may succeed: after a pause, or at the leader.
-    Unknown,  // The command may have been executed, so only a write with an id or a key may be repeated.
+    Unknown,  // The command may have been executed, so repeat it only with its id, or with its key within the retention.
     Refused,  // Nothing was executed, and a repeat at this member would fail in the same way.
+    ReadState,  // The command was executed or may have been, and no repeat can tell more. Do not repeat it, but read the state.
 };
 
 // A failure. what() gives the reason.
@@ -66,7 +68,10 @@ public:
     Advice advice() const noexcept {
         const bool passes = code_ == Code::NotLeader || code_ == Code::NotTaken || code_ == Code::Busy || code_ == Code::TooEarly ||
                             code_ == Code::TimedOut || code_ == Code::KeysFull || code_ == Code::Stale;
-        return !is_not_executed_ ? Advice::Unknown : passes ? Advice::Retry : Advice::Refused;
+        if (is_not_executed_) return passes ? Advice::Retry : Advice::Refused;
+        const bool stays = code_ == Code::Outdated || code_ == Code::AnswerLost || code_ == Code::Forgotten ||
+                           code_ == Code::MaybeOtherCommand || code_ == Code::KeyExpired;
+        return stays ? Advice::ReadState : Advice::Unknown;
     }
     // After a failed write: the member that leads, or an empty text.
     const std::string& leader() const noexcept { return leader_; }

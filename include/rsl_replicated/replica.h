@@ -88,7 +88,8 @@ public:
     // Like write_once, with an idempotency key of 1 to 1,024 bytes. `request` is what the client has asked
     // for, such as the method, path and body of an HTTP request. For the retention from the start of the
     // first call, the same bytes get the first answer at any member, whatever the command is, and other bytes
-    // get OtherCommand. KeysFull says that the setting key_memory is used up.
+    // get OtherCommand. KeysFull says that the setting key_memory is used up. A repeat gets AnswerLost if the
+    // set cannot give the first answer. Stop then, because a repeat after the retention is applied again.
     Call<Answer> write_idempotent(std::string_view key, std::string_view request, std::chrono::milliseconds retention,
                                   const Command& command, Timeout timeout = std::chrono::seconds(30)) const {
         return submit(command, RSL_WRITE_KEY | RSL_WRITE_REQUEST, {}, timeout, key, retention, request);

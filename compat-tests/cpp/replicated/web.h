@@ -90,7 +90,10 @@ inline void web() {
     const auto many = set.member(leader).write_many({add(1), add(2)}).get();
     CHECK(many.size() == 2 && many[1].value == 9 && set.member(leader).write_many({}).get().empty());
     FAILS(NotLeader, "", bank.write_many({add(1)}));
-    FAILS(AnswerLost, "cannot be encoded", bank.write(add(-11)));
+    CHECK(FAILS(AnswerLost, "cannot be encoded", bank.write(add(-11))).advice() == rsl::Advice::ReadState);
+    for (rsl::Code code : {rsl::Code::Outdated, rsl::Code::Forgotten, rsl::Code::MaybeOtherCommand, rsl::Code::KeyExpired}) {
+        CHECK(rsl::Error(code, "", false).advice() == rsl::Advice::ReadState);
+    }
 
     const rsl::Progress before = bank.progress().value();
     auto progress = bank.progress_changed(before);

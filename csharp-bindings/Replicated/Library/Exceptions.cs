@@ -5,7 +5,7 @@ namespace Rsl;
 /// <summary>Why a call has failed.</summary>
 public enum Failure
 {
-    // The numbers from 1 to 15 are the RSL_OUTCOME codes of the C ABI.
+    // The numbers from 1 to 17 are the RSL_OUTCOME codes of the C ABI.
 
     /// <summary>This member does not lead. The exception names the leader, if one is known.</summary>
     NotLeader = 1,
@@ -58,6 +58,9 @@ public enum Failure
     /// <summary>The number was used before, and the set cannot tell whether for this command or for another. Do not retry, but read the state.</summary>
     MaybeOtherCommand = 16,
 
+    /// <summary>The retention of the key was over before the request could be applied. An earlier attempt may have been applied.</summary>
+    KeyExpired = 17,
+
     /// <summary>A setting is missing or wrong. The message has its name as it was written.</summary>
     WrongSetting = 100,
 
@@ -71,11 +74,14 @@ public enum Advice
     /// <summary>Nothing was executed, and a repeat may succeed: after a pause, or at the leader.</summary>
     Retry,
 
-    /// <summary>The command may have been executed, so only a write with a <see cref="RequestId"/> or a key can be repeated without harm.</summary>
+    /// <summary>The command may have been executed, so repeat it only with its <see cref="RequestId"/>, or with its key within the retention.</summary>
     Unknown,
 
     /// <summary>Nothing was executed, and a repeat at this member would fail in the same way.</summary>
     Refused,
+
+    /// <summary>The command was executed or may have been, and no repeat can tell more. Do not repeat it, but read the state.</summary>
+    ReadState,
 }
 
 /// <summary>A call has failed.</summary>
@@ -92,9 +98,13 @@ public sealed class ReplicatedException : Exception
     public bool IsNotExecuted { get; }
 
     /// <summary>Whether a repeat is harmless, and whether it is worth it.</summary>
-    public Advice Advice => !IsNotExecuted ? Advice.Unknown
-        : Failure is Failure.NotLeader or Failure.NotTaken or Failure.Busy or Failure.TooEarly or Failure.TimedOut or Failure.KeysFull or Failure.Stale ? Advice.Retry
-        : Advice.Refused;
+    public Advice Advice => (IsNotExecuted, Failure) switch
+    {
+        (true, Failure.NotLeader or Failure.NotTaken or Failure.Busy or Failure.TooEarly or Failure.TimedOut or Failure.KeysFull or Failure.Stale) => Advice.Retry,
+        (true, _) => Advice.Refused,
+        (false, Failure.Outdated or Failure.AnswerLost or Failure.Forgotten or Failure.MaybeOtherCommand or Failure.KeyExpired) => Advice.ReadState,
+        (false, _) => Advice.Unknown,
+    };
 
     /// <summary>After a failed write, this is the id of the member that leads, if one is known.</summary>
     public string? Leader { get; init; }

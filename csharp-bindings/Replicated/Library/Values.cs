@@ -59,7 +59,7 @@ public readonly record struct RequestId(ulong Client, ulong Number);
 
 /// <summary>An idempotency key, as a web client sends it.</summary>
 /// <param name="Bytes">The key, which has 1 to 1,024 bytes.</param>
-/// <param name="Retention">For how long from the start of the first call a repeat gets the first answer.</param>
+/// <param name="Retention">For how long from the start of the first call a repeat gets the first answer, or <see cref="Failure.AnswerLost"/>.</param>
 public readonly record struct IdempotencyKey(ReadOnlyMemory<byte> Bytes, TimeSpan Retention)
 {
     /// <summary>Takes the UTF-8 bytes of a text.</summary>

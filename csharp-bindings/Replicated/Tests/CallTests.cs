@@ -26,7 +26,11 @@ static class CallTests
         await set[0].CheckpointAsync();
         await set.RestartAsync(0);
         ReplicatedException error = await Fails(Failure.MaybeOtherCommand, async () => await set[0].WriteOnceAsync(new(1, 1), new Pay(900)));
-        Equal(Advice.Unknown, error.Advice);
+        Equal(Advice.ReadState, error.Advice);
+        foreach (Failure failure in new[] { Failure.Outdated, Failure.AnswerLost, Failure.Forgotten, Failure.KeyExpired })
+        {
+            Equal(Advice.ReadState, new ReplicatedException(failure, isNotExecuted: false, "").Advice);
+        }
         Equal(5, await set[0].WriteOnceAsync(new(1, 1), new Pay(5)));
     }
 

@@ -56,7 +56,7 @@ pub enum WriteError {
     #[error("the request was executed before, and its answer cannot be repeated")]
     AnswerLost,
     /// The set no longer has a record of this client, so it cannot tell whether an earlier attempt was
-    /// executed. This call has executed nothing, and a retry gets the same error.
+    /// executed. A retry gets the same error.
     #[error(
         "the outcome is unknown: the set has forgotten which requests of this client up to number {up_to} it has executed"
     )]
@@ -72,7 +72,7 @@ pub enum WriteError {
     )]
     OtherCommand,
     /// The request number was already used, and the set cannot tell whether for this command or for another.
-    /// This call has executed nothing, and the first command stands. Do not retry, but read the state.
+    /// The first command stands. Do not retry, but read the state.
     #[error(
         "the outcome is unknown: the number of the request was used before, and the set cannot tell whether for this command \
          or for another"
@@ -84,7 +84,7 @@ pub enum WriteError {
     )]
     KeysFull,
     /// The retention period of the idempotency key had ended before the request could be applied. An earlier
-    /// attempt may have been executed.
+    /// attempt may have been executed. Do not retry, because the key now counts as new.
     #[error(
         "the outcome is unknown: the retention of the key was over before the request was applied, or the time of the set is ahead \
          (see docs/RECOVERY.md#a-wrong-clock)"
@@ -115,11 +115,16 @@ pub enum Advice {
     /// Nothing was executed. A retry may succeed after a pause, or if it is sent to the leader. The matching
     /// HTTP status is 503.
     Retry,
-    /// The command may have been executed, so a retry is safe only if the request has a request number or an
-    /// idempotency key. The matching HTTP status is 504.
+    /// The command may have been executed, and a repeat can find that out. It is safe only with the same
+    /// request number, or with the same idempotency key within its retention. The matching HTTP status is
+    /// 504.
     Unknown,
     /// Nothing was executed, and a repeat at this member would fail in the same way.
     Refused,
+    /// The command was executed or may have been, and no repeat can tell more. Do not repeat it, because it
+    /// would be executed again once its key has expired. Read the state instead. The matching HTTP status is
+    /// 409.
+    ReadState,
 }
 
 impl WriteError {
@@ -132,8 +137,17 @@ impl WriteError {
             | WriteError::Busy
             | WriteError::KeysFull
             | WriteError::TooEarly { .. } => Advice::Retry,
-            _ if self.is_not_executed() => Advice::Refused,
-            _ => Advice::Unknown,
+            WriteError::Unknown(_) => Advice::Unknown,
+            WriteError::Invalid(_)
+            | WriteError::Stopped
+            | WriteError::OtherCommand
+            | WriteError::Backup(_)
+            | WriteError::Unproven(_) => Advice::Refused,
+            WriteError::Outdated
+            | WriteError::AnswerLost
+            | WriteError::Forgotten { .. }
+            | WriteError::MaybeOtherCommand
+            | WriteError::KeyExpired => Advice::ReadState,
         }
     }
 
@@ -152,15 +166,7 @@ impl WriteError {
     /// Whether the command was certainly not executed, so that it can be written again without harm.
     #[must_use]
     pub const fn is_not_executed(&self) -> bool {
-        !matches!(
-            self,
-            WriteError::Unknown(_)
-                | WriteError::Outdated
-                | WriteError::AnswerLost
-                | WriteError::MaybeOtherCommand
-                | WriteError::KeyExpired
-                | WriteError::Forgotten { .. }
-        )
+        matches!(self.advice(), Advice::Retry | Advice::Refused)
     }
 
     /// The member to write to, as far as this member knows.
@@ -204,4 +210,19 @@ pub enum ChangeError {
     /// change would leave the set unable to make progress.
     #[error("{0}")]
     Member(String),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_repeat_is_advised_that_cannot_resolve_the_doubt() {
+        use NoAnswer::{Forgotten, KeyExpired, Lost, MaybeOtherCommand, Outdated};
+        for why in [Outdated, Lost, MaybeOtherCommand, KeyExpired, Forgotten { up_to: 1 }] {
+            let error = WriteError::unanswered(why);
+            assert_eq!((error.advice(), error.is_not_executed()), (Advice::ReadState, false), "{why:?}");
+        }
+        assert_eq!(WriteError::Unknown(None).advice(), Advice::Unknown);
+    }
 }

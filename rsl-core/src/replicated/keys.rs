@@ -40,9 +40,9 @@ pub fn with_request(key: Key, request: &[u8]) -> Key {
 impl<A: Replicable> Replicated<A> {
     /// Like [`write_once_anywhere`](Self::write_once_anywhere), with an idempotency key of 1 to 1,024 bytes.
     /// The set remembers the key for `retention` (at least one second), measured from the start of the first
-    /// call. During that time, a retry at any member gets the answer of the first call. Afterwards the key is
-    /// treated as new. A retry must reach the log within that time, so `retention` has to cover the timeouts
-    /// of all attempts.
+    /// call. During that time, a retry at any member gets the answer of the first call, or
+    /// [`WriteError::AnswerLost`]. Afterwards the key is treated as new. A retry must reach the log within
+    /// that time, so `retention` has to cover the timeouts of all attempts.
     ///
     /// `request` is what the client has asked for, such as the method, path and body of an HTTP request. A
     /// call is a retry exactly if it has the same key and the same `request`, byte for byte. The commands are
@@ -60,6 +60,8 @@ impl<A: Replicable> Replicated<A> {
     /// | [`WriteError::KeysFull`] | the keys fill the [`key_memory`](super::Settings::key_memory) |
     /// | [`WriteError::AnswerLost`] | later answers have evicted the first answer |
     /// | [`WriteError::KeyExpired`] | the retention was over before the request got into the log |
+    ///
+    /// Do not retry after the last two, because a retry after the retention is applied again.
     pub async fn write_idempotent(
         &self,
         key: impl AsRef<[u8]>,

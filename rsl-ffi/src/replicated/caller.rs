@@ -366,7 +366,8 @@ impl From<WriteError> for Outcome {
             WriteError::TooEarly { .. } => RSL_OUTCOME_TOO_EARLY,
             WriteError::Stopped => RSL_OUTCOME_STOPPED,
             WriteError::KeysFull => RSL_OUTCOME_KEYS_FULL,
-            WriteError::Unknown(_) | WriteError::KeyExpired => RSL_OUTCOME_UNKNOWN,
+            WriteError::Unknown(_) => RSL_OUTCOME_UNKNOWN,
+            WriteError::KeyExpired => RSL_OUTCOME_KEY_EXPIRED,
             WriteError::Outdated => RSL_OUTCOME_OUTDATED,
             WriteError::OtherCommand => RSL_OUTCOME_OTHER_COMMAND,
             WriteError::MaybeOtherCommand => RSL_OUTCOME_MAYBE_OTHER_COMMAND,
@@ -418,6 +419,12 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use super::*;
+
+    #[test]
+    fn an_expired_key_does_not_ask_for_a_repeat() {
+        let outcome = Outcome::from(WriteError::KeyExpired);
+        assert_eq!((outcome.code, outcome.is_not_executed), (RSL_OUTCOME_KEY_EXPIRED, false));
+    }
 
     #[test]
     fn a_call_that_is_ready_again_at_once_lets_the_other_tasks_run() {

@@ -27,14 +27,17 @@ pub const RSL_OUTCOME_INVALID: i32 = 4;
 pub const RSL_OUTCOME_TOO_EARLY: i32 = 5;
 /// The replica has ended, or is being stopped.
 pub const RSL_OUTCOME_STOPPED: i32 = 6;
-/// The outcome is unknown: the command may have been applied, or may be applied later.
+/// The outcome is unknown: the command may have been applied, or may be applied later. A repeat with the same
+/// request number, or with the same key within its retention, is safe and can find that out.
 pub const RSL_OUTCOME_UNKNOWN: i32 = 7;
 /// A later request of the same client has been applied, so the answer to this request is no longer stored.
+/// Do not retry, but read the state.
 pub const RSL_OUTCOME_OUTDATED: i32 = 8;
-/// The request has already been applied, but its answer can no longer be returned.
+/// The request has already been applied, but its answer can no longer be returned. Do not retry, but read the
+/// state.
 pub const RSL_OUTCOME_ANSWER_LOST: i32 = 9;
-/// The set no longer has a record of this client. The client's next request number must exceed the outcome's
-/// field `number`.
+/// The set no longer has a record of this client, so the request may have been applied. Do not retry, but
+/// read the state. The client's next request number must exceed the outcome's field `number`.
 pub const RSL_OUTCOME_FORGOTTEN: i32 = 10;
 /// The state could not be brought up to date in time.
 pub const RSL_OUTCOME_TIMED_OUT: i32 = 11;
@@ -50,6 +53,9 @@ pub const RSL_OUTCOME_KEYS_FULL: i32 = 15;
 /// The request number was already used, and the set cannot tell whether for this command or for another. The
 /// first command stands. Do not retry, but read the state.
 pub const RSL_OUTCOME_MAYBE_OTHER_COMMAND: i32 = 16;
+/// The retention of the idempotency key was over before the request could be applied, and an earlier attempt
+/// may have been applied. The key now counts as new, so do not retry, but read the state. Since ABI 1.23.
+pub const RSL_OUTCOME_KEY_EXPIRED: i32 = 17;
 /// The call was cancelled with `rsl_cancel_wait`.
 pub const RSL_OUTCOME_CANCELLED: i32 = 100;
 

@@ -13,12 +13,18 @@ builder.Services.AddReplicated<Store>(builder.Configuration.GetSection("Rsl"));
 var app = builder.Build();
 var store = app.Services.GetRequiredService<IReplicated<Store>>();
 
-// 503 asks for a repeat, 422 refuses one, and 504 says that the write may have been applied.
+// 503 asks for a repeat, 422 refuses one, and 504 says that the write may have been applied. So does 409, but a repeat cannot tell more.
 app.UseExceptionHandler(new ExceptionHandlerOptions
 {
     StatusCodeSelector = error => error is BadHttpRequestException bad ? bad.StatusCode
         : error is not ReplicatedException known ? 500
-        : known.Advice == Advice.Unknown ? 504 : known.Advice == Advice.Retry || known.Failure == Failure.Stopped ? 503 : 422,
+        : known.Advice switch
+        {
+            Advice.Retry => 503,
+            Advice.Unknown => 504,
+            Advice.Refused => known.Failure == Failure.Stopped ? 503 : 422,
+            _ => 409,
+        },
     ExceptionHandler = context =>
     {
         // A repeat at once would add to the overload.

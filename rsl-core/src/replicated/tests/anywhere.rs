@@ -89,7 +89,7 @@ async fn a_used_number_gets_no_answer_where_nobody_can_tell_the_commands_apart()
         [member.write_once_anywhere(id, &other, TEST_TIMEOUT).await, member.write_once(id, &other).await]
     {
         assert!(matches!(refused, Err(WriteError::MaybeOtherCommand)), "{refused:?}");
-        assert_eq!(refused.unwrap_err().advice(), Advice::Unknown);
+        assert_eq!(refused.unwrap_err().advice(), Advice::ReadState);
     }
     assert_eq!(member.write_once(id, &first).await.unwrap(), "");
 }
