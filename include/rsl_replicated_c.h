@@ -364,6 +364,8 @@ typedef struct rsl_write {
   // With RSL_WRITE_ONCE: the id of the client. A client may have only one request in progress at a time.
   uint64_t client;
   // With RSL_WRITE_ONCE: the request number, which must rise with each new request of the client.
+  // Use the current time in microseconds, or the last number plus one if that is higher. Low numbers get
+  // RSL_OUTCOME_FORGOTTEN once the set has seen a million clients.
   uint64_t number;
   // How long the write waits for a leader and for the answer. 0 means 30 s.
   uint32_t timeout_ms;

@@ -54,7 +54,10 @@ public readonly record struct Position(ulong Decree, uint Index) : IComparable<P
 
 /// <summary>Names a request, so that it is applied once however often it is written.</summary>
 /// <param name="Client">The client, which has one request at a time.</param>
-/// <param name="Number">It is higher for each new request of the client.</param>
+/// <param name="Number">
+/// It is higher for each new request of the client. Use the current time in microseconds, or the last number plus one
+/// if that is higher. Low numbers get <see cref="Failure.Forgotten"/> once the set has seen a million clients.
+/// </param>
 public readonly record struct RequestId(ulong Client, ulong Number);
 
 /// <summary>An idempotency key, as a web client sends it.</summary>

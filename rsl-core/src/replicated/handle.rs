@@ -165,7 +165,8 @@ impl<A: Replicable> Replicated<A> {
     /// | the highest number | all others together | [`WriteError::Forgotten`] |
     ///
     /// Once the last row applies, a new client with a low number gets that error too, because the set cannot
-    /// distinguish it from a forgotten client. The error names the number to exceed.
+    /// distinguish it from a forgotten client. The error names the number to exceed. To avoid it, number each
+    /// new request with the current time in microseconds, or with the last number plus one if that is higher.
     ///
     /// A repeat gets the answer only if its command is encoded as the first one was, apart from the order of
     /// the fields in a JSON object. Otherwise it gets [`WriteError::OtherCommand`], or

@@ -43,8 +43,8 @@ pub struct RequestId {
     /// The client's id. Each client must choose a unique number, for instance a random one.
     pub client: u64,
     /// The request's sequence number, which must increase with each request of the client. Only the answer to
-    /// the client's last request is kept. If a set may see more than a million clients in total, each client
-    /// should start numbering at the current time in microseconds; see `Replicated::write_once`.
+    /// the client's last request is kept. Use the current time in microseconds, or the last number plus one
+    /// if that is higher. Low numbers fail after a million clients; see `Replicated::write_once`.
     pub number: u64,
 }
 

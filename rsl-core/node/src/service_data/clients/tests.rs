@@ -191,6 +191,17 @@ fn answers_have_a_limit_in_bytes() {
     assert_eq!(clients.find(100, 1), Known::Answered(Some(&[])));
 }
 
+/// The manual tells clients to take their numbers from the clock.
+#[test]
+fn the_floor_stays_far_behind_numbers_from_the_clock() {
+    let mut forgotten = Forgotten::default();
+    let now = MAX_FORGOTTEN as u64;
+    for time in 0..=now {
+        forgotten.add(time, time);
+    }
+    assert_eq!(forgotten.up_to(u64::MAX), Some(now / 2));
+}
+
 /// However many clients are forgotten, no number that one of them has used counts as new, also after
 /// loading.
 #[test]
