@@ -160,8 +160,9 @@ settings! {
         /// The leader changes the members only if a majority of the resulting set works. With `off`, it only
         /// warns.
         check_changes: bool = "off", new "on", by bool;
-        /// A new set serves only when all its first members run. With `off`, a majority is enough, so members
-        /// with empty directories can begin an empty set while the others are down. `Replicated` turns it on.
+        /// A new set serves only when all its first members run. With `off`, a majority is enough. In a
+        /// ported service, members with empty directories can then begin an empty set while the others are
+        /// down. A new service still waits for `rsl init`. `Replicated` turns the setting on.
         wait_for_all_founders: bool = "off", by bool, under First;
         /// The ready member with the highest priority leads, unless an operator has transferred the lead to a
         /// named member. Equal priorities never move the lead. With 0, a member leads only while no other one
@@ -194,8 +195,8 @@ settings! {
         /// lower it, stop the member until its last lease has expired.
         read_lease: Option<Duration> = "", by Duration, under First;
         /// A member of a `Replicated` stops serving and voting if its answers differ from those of the
-        /// majority, even only in their encoding. With `off`, it reports that. A wrong digest always stops it
-        /// from serving.
+        /// majority, even only in their encoding. With `off`, it reports that. Whatever the setting, it stops
+        /// serving if its digest contradicts one that the set has agreed on.
         stop_if_answers_differ: bool = "off", by bool;
         /// A checkpoint of a `Replicated` in memory counts only after the member has loaded it into a second
         /// object, and compared the digests. With `off`, a faulty `save` or `load` can cost data. A running

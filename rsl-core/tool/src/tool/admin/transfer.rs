@@ -26,7 +26,9 @@ const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 ///
 /// The command gives up after 15 s without progress on the backlog. The member can still take over within
 /// about ten seconds after that. It keeps the lead despite a higher `lead_priority` of others, until it loses
-/// the lead for another reason. A witness cannot be named.
+/// the lead for another reason. But the setting `preferred_primary` wins over a transfer: the preferred
+/// member asks for the lead again after ten seconds, unless its `lead_priority` is lower than the new
+/// primary's. A witness cannot be named.
 #[derive(Debug, clap::Args)]
 pub struct TransferArgs {
     #[command(flatten)]

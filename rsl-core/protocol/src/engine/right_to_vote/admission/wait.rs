@@ -86,7 +86,8 @@ impl fmt::Display for Wait {
             Wait::Learning => f.write_str("it catches up with the others"),
             Wait::Founders { silent } => write!(
                 f,
-                "it waits for the other founders of its set: {}. A new or restored set needs them all, so start these members",
+                "it waits for the other founders of its set: {}. Start these members. A restored set needs all founders, and \
+                 so does a new set with wait_for_all_founders. Any other new set needs at least a majority",
                 list(silent)
             ),
             Wait::Mark { command } => write!(
