@@ -44,10 +44,14 @@ enum class Code {
 
 // What a caller should do after a failure.
 enum class Advice {
-    Retry,    // Nothing was executed, and a repeat may succeed: after a pause, or at the leader.
-    Unknown,  // The command may have been executed, so repeat it only with its id, or with its key within the retention.
-    Refused,  // Nothing was executed, and a repeat at this member would fail in the same way.
-    ReadState,  // The command was executed or may have been, and no repeat can tell more. Do not repeat it, but read the state.
+    // Nothing was executed, and a repeat may succeed: after a pause, or at the leader.
+    Retry,
+    // The command may have been executed, so repeat it only with its id, or with its key within the retention.
+    RetryIfIdempotent,
+    // Nothing was executed, and a repeat at this member would fail in the same way.
+    Refused,
+    // The command was executed or may have been, and no repeat can tell more. Do not repeat it, but read the state.
+    ReadState,
 };
 
 // A failure. what() gives the reason.
@@ -71,7 +75,7 @@ public:
         if (is_not_executed_) return passes ? Advice::Retry : Advice::Refused;
         const bool stays = code_ == Code::Outdated || code_ == Code::AnswerLost || code_ == Code::Forgotten ||
                            code_ == Code::MaybeOtherCommand || code_ == Code::KeyExpired;
-        return stays ? Advice::ReadState : Advice::Unknown;
+        return stays ? Advice::ReadState : Advice::RetryIfIdempotent;
     }
     // After a failed write: the member that leads, or an empty text.
     const std::string& leader() const noexcept { return leader_; }

@@ -114,7 +114,7 @@ inline void web() {
     CHECK(bank.write(add(0)).with(cancellation).get().value == 0);
     auto end = bank.ended().with(cancellation);
     std::thread([&] { cancellation.cancel(); }).join();
-    CHECK(FAILS(Cancelled, "", std::move(end)).advice() == rsl::Advice::Unknown);
+    CHECK(FAILS(Cancelled, "", std::move(end)).advice() == rsl::Advice::RetryIfIdempotent);
     FAILS(Cancelled, "", bank.ended().with(cancellation));
 
     std::string known = bank.leader_changed("").get().id;

@@ -75,7 +75,7 @@ public enum Advice
     Retry,
 
     /// <summary>The command may have been executed, so repeat it only with its <see cref="RequestId"/>, or with its key within the retention.</summary>
-    Unknown,
+    RetryIfIdempotent,
 
     /// <summary>Nothing was executed, and a repeat at this member would fail in the same way.</summary>
     Refused,
@@ -103,7 +103,7 @@ public sealed class ReplicatedException : Exception
         (true, Failure.NotLeader or Failure.NotTaken or Failure.Busy or Failure.TooEarly or Failure.TimedOut or Failure.KeysFull or Failure.Stale) => Advice.Retry,
         (true, _) => Advice.Refused,
         (false, Failure.Outdated or Failure.AnswerLost or Failure.Forgotten or Failure.MaybeOtherCommand or Failure.KeyExpired) => Advice.ReadState,
-        (false, _) => Advice.Unknown,
+        (false, _) => Advice.RetryIfIdempotent,
     };
 
     /// <summary>After a failed write, this is the id of the member that leads, if one is known.</summary>

@@ -118,7 +118,7 @@ pub enum Advice {
     /// The command may have been executed, and a repeat can find that out. It is safe only with the same
     /// request number, or with the same idempotency key within its retention. The matching HTTP status is
     /// 504.
-    Unknown,
+    RetryIfIdempotent,
     /// Nothing was executed, and a repeat at this member would fail in the same way.
     Refused,
     /// The command was executed or may have been, and no repeat can tell more. Do not repeat it, because it
@@ -137,7 +137,7 @@ impl WriteError {
             | WriteError::Busy
             | WriteError::KeysFull
             | WriteError::TooEarly { .. } => Advice::Retry,
-            WriteError::Unknown(_) => Advice::Unknown,
+            WriteError::Unknown(_) => Advice::RetryIfIdempotent,
             WriteError::Invalid(_)
             | WriteError::Stopped
             | WriteError::OtherCommand
@@ -223,6 +223,6 @@ mod tests {
             let error = WriteError::unanswered(why);
             assert_eq!((error.advice(), error.is_not_executed()), (Advice::ReadState, false), "{why:?}");
         }
-        assert_eq!(WriteError::Unknown(None).advice(), Advice::Unknown);
+        assert_eq!(WriteError::Unknown(None).advice(), Advice::RetryIfIdempotent);
     }
 }

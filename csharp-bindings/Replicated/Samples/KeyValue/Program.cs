@@ -21,7 +21,7 @@ app.UseExceptionHandler(new ExceptionHandlerOptions
         : known.Advice switch
         {
             Advice.Retry => 503,
-            Advice.Unknown => 504,
+            Advice.RetryIfIdempotent => 504,
             Advice.Refused => known.Failure == Failure.Stopped ? 503 : 422,
             _ => 409,
         },

@@ -62,7 +62,8 @@ impl Build<'_> {
     pub(super) fn dotnet(self) -> Result<Command> {
         let sdk = Sdk::get()?;
         let project = self.output.join("Program.csproj");
-        fs::write(&project, self.project()).with_context(|| project.display().to_string())?;
+        let sources = self.adapted_sources()?;
+        fs::write(&project, self.project(&sources)).with_context(|| project.display().to_string())?;
         let package_sources = root().join("compat-tests/toolchain/offline/NuGet.Config");
         let mut build = sdk.dotnet();
         build.arg("build").arg(project).args(["-nologo", "-v:q", "-p:RunAnalyzers=false"]);
@@ -75,7 +76,28 @@ impl Build<'_> {
         Ok(dotnet)
     }
 
-    fn project(self) -> String {
+    /// Copies the files in C#, and takes the step that the changelog asks for.
+    fn adapted_sources(self) -> Result<PathBuf> {
+        // A project compiles all files below its own directory, so the copy lies beside that.
+        let copy = self.output.with_added_extension("sources");
+        if copy.exists() {
+            fs::remove_dir_all(&copy)?;
+        }
+        fs::create_dir_all(&copy)?;
+        for entry in fs::read_dir(self.source)? {
+            let entry = entry?;
+            if entry.path().extension().is_some_and(|extension| extension == "cs") {
+                let mut text = fs::read_to_string(entry.path())?;
+                if self.library == Release::Current {
+                    text = text.replace("Advice.Unknown", "Advice.RetryIfIdempotent");
+                }
+                fs::write(copy.join(entry.file_name()), text)?;
+            }
+        }
+        Ok(copy)
+    }
+
+    fn project(self, sources: &Path) -> String {
         format!(
             r#"<Project Sdk="Microsoft.NET.Sdk.Web">
   <PropertyGroup>
@@ -90,7 +112,7 @@ impl Build<'_> {
   </ItemGroup>
 </Project>
 "#,
-            self.source.display(),
+            sources.display(),
             self.bindings("Replicated/Library/Rsl.Replicated.csproj").display()
         )
     }
