@@ -46,11 +46,13 @@ enum class Code {
 enum class Advice {
     // Nothing was executed, and a repeat may succeed: after a pause, or at the leader.
     Retry,
-    // The command may have been executed, so repeat it only with its id, or with its key within the retention.
+    // The command may have been executed, so repeat it only with its id, or with its key within the
+    // retention.
     RetryIfIdempotent,
     // Nothing was executed, and a repeat at this member would fail in the same way.
     Refused,
-    // The command was executed or may have been, and no repeat can tell more. Do not repeat it, but read the state.
+    // The command was executed or may have been, and no repeat can tell more. Do not repeat it, but read the
+    // state.
     ReadState,
 };
 

@@ -42,8 +42,9 @@ struct Position {
     friend std::ostream& operator<<(std::ostream& out, Position at) { return out << at.decree << '.' << at.index; }
 };
 
-// Names a request that is applied once, however often it is repeated. Number a new request with the current time in microseconds,
-// or with the last number plus one if that is higher. Low numbers get Forgotten once the set has seen a million clients.
+// Names a request that is applied once, however often it is repeated. Number a new request with the current
+// time in microseconds, or with the last number plus one if that is higher. Low numbers get Forgotten once
+// the set has seen a million clients.
 struct RequestId {
     std::uint64_t client = 0;  // It has one request at a time.
     std::uint64_t number = 0;  // It is higher for each new request of the client.

@@ -58,7 +58,10 @@ public enum Failure
     /// <summary>The number was used before, and the set cannot tell whether for this command or for another. Do not retry, but read the state.</summary>
     MaybeOtherCommand = 16,
 
-    /// <summary>The retention of the key was over before the request could be applied. An earlier attempt may have been applied.</summary>
+    /// <summary>
+    /// The retention of the key was over before the request could be applied. An earlier attempt may have
+    /// been applied.
+    /// </summary>
     KeyExpired = 17,
 
     /// <summary>A setting is missing or wrong. The message has its name as it was written.</summary>
@@ -74,13 +77,19 @@ public enum Advice
     /// <summary>Nothing was executed, and a repeat may succeed: after a pause, or at the leader.</summary>
     Retry,
 
-    /// <summary>The command may have been executed, so repeat it only with its <see cref="RequestId"/>, or with its key within the retention.</summary>
+    /// <summary>
+    /// The command may have been executed, so repeat it only with its <see cref="RequestId"/>, or with its
+    /// key within the retention.
+    /// </summary>
     RetryIfIdempotent,
 
     /// <summary>Nothing was executed, and a repeat at this member would fail in the same way.</summary>
     Refused,
 
-    /// <summary>The command was executed or may have been, and no repeat can tell more. Do not repeat it, but read the state.</summary>
+    /// <summary>
+    /// The command was executed or may have been, and no repeat can tell more. Do not repeat it, but read the
+    /// state.
+    /// </summary>
     ReadState,
 }
 

@@ -53,7 +53,10 @@ public static class ReplicatedExtensions
     /// get the first answer at any member, whatever the command is, and other bytes get
     /// <see cref="Failure.OtherCommand"/>.
     /// </summary>
-    /// <exception cref="ReplicatedException">There is no answer. A repeat is harmless only within the retention, so stop at <see cref="Advice.ReadState"/>.</exception>
+    /// <exception cref="ReplicatedException">
+    /// There is no answer. A repeat is harmless only within the retention, so stop at
+    /// <see cref="Advice.ReadState"/>.
+    /// </exception>
     /// <exception cref="WriteCanceledException">The token has ended the wait. The command may be applied all the same.</exception>
     public static ValueTask<TAnswer> WriteIdempotentAsync<TCommand, TAnswer>(
         this IReplicated<IReplicatedState<TCommand, TAnswer>> member,

@@ -55,14 +55,18 @@ public readonly record struct Position(ulong Decree, uint Index) : IComparable<P
 /// <summary>Names a request, so that it is applied once however often it is written.</summary>
 /// <param name="Client">The client, which has one request at a time.</param>
 /// <param name="Number">
-/// It is higher for each new request of the client. Use the current time in microseconds, or the last number plus one
-/// if that is higher. Low numbers get <see cref="Failure.Forgotten"/> once the set has seen a million clients.
+/// It is higher for each new request of the client. Use the current time in microseconds, or the last number
+/// plus one if that is higher. Low numbers get <see cref="Failure.Forgotten"/> once the set has seen a
+/// million clients.
 /// </param>
 public readonly record struct RequestId(ulong Client, ulong Number);
 
 /// <summary>An idempotency key, as a web client sends it.</summary>
 /// <param name="Bytes">The key, which has 1 to 1,024 bytes.</param>
-/// <param name="Retention">For how long from the start of the first call a repeat gets the first answer, or <see cref="Failure.AnswerLost"/>.</param>
+/// <param name="Retention">
+/// For how long from the start of the first call a repeat gets the first answer, or
+/// <see cref="Failure.AnswerLost"/>.
+/// </param>
 public readonly record struct IdempotencyKey(ReadOnlyMemory<byte> Bytes, TimeSpan Retention)
 {
     /// <summary>Takes the UTF-8 bytes of a text.</summary>

@@ -13,7 +13,8 @@ builder.Services.AddReplicated<Store>(builder.Configuration.GetSection("Rsl"));
 var app = builder.Build();
 var store = app.Services.GetRequiredService<IReplicated<Store>>();
 
-// 503 asks for a repeat, 422 refuses one, and 504 says that the write may have been applied. So does 409, but a repeat cannot tell more.
+// 503 asks for a repeat, 422 refuses one, and 504 says that the write may have been applied. So does 409, but
+// a repeat cannot tell more.
 app.UseExceptionHandler(new ExceptionHandlerOptions
 {
     StatusCodeSelector = error => error is BadHttpRequestException bad ? bad.StatusCode
