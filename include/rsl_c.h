@@ -382,7 +382,8 @@ typedef struct rsl_callbacks {
   // Returns whether a vote or Prepare from the member `from` should be answered. `data` is the sender's
   // primary cookie, or NULL if there is none. A NULL callback means yes.
   int32_t (RSL_CALL *accept_message)(void *ctx, const struct rsl_node *from, const void *data, uint32_t len);
-  // Fills in the ip and the ports of a peer, and returns 1 if they are usable. A NULL callback acts like
+  // Fills in the ip and the ports of a peer, and returns 1 if they are usable. With an ip of 0, the
+  // library uses the IPv6 address that `rsl_resolve_node` finds. A NULL callback acts like
   // RSL_CB_DEFAULT_RESOLVE.
   int32_t (RSL_CALL *resolve_node)(void *ctx, struct rsl_node *node);
   // Called when the machine has ended, or is about to end. No other callback follows. Mandatory.
@@ -748,7 +749,8 @@ void RSL_CALL rsl_fatal(const char *what);
 rsl_status RSL_CALL rsl_log(int32_t level, const char *title);
 
 // Runs the built-in resolver, which looks up the node's host name unless the node already has an address.
-// Returns RSL_E_NOT_FOUND if no address is found, or if the node has no port.
+// Returns RSL_E_NOT_FOUND if no address is found, or if the node has no port. If the first address is an
+// IPv6 address, the call succeeds and `ip` stays 0.
 rsl_status RSL_CALL rsl_resolve_node(struct rsl_node *node);
 
 // Protects all connections from now on: packets, log and checkpoint transfers. Accepts peers whose

@@ -122,7 +122,8 @@ pub struct rsl_callbacks {
     pub accept_message: Option<
         unsafe extern "C" fn(ctx: *mut c_void, from: *const rsl_node, data: *const c_void, len: u32) -> i32,
     >,
-    /// Fills in the ip and the ports of a peer, and returns 1 if they are usable. A NULL callback acts like
+    /// Fills in the ip and the ports of a peer, and returns 1 if they are usable. With an ip of 0, the
+    /// library uses the IPv6 address that `rsl_resolve_node` finds. A NULL callback acts like
     /// RSL_CB_DEFAULT_RESOLVE.
     pub resolve_node: Option<unsafe extern "C" fn(ctx: *mut c_void, node: *mut rsl_node) -> i32>,
     /// Called when the machine has ended, or is about to end. No other callback follows. Mandatory.

@@ -264,7 +264,8 @@ pub unsafe extern "C" fn rsl_log(level: i32, title: *const c_char) -> rsl_status
 }
 
 /// Runs the built-in resolver, which looks up the node's host name unless the node already has an address.
-/// Returns RSL_E_NOT_FOUND if no address is found, or if the node has no port.
+/// Returns RSL_E_NOT_FOUND if no address is found, or if the node has no port. If the first address is an
+/// IPv6 address, the call succeeds and `ip` stays 0.
 ///
 /// # Safety
 /// `node` can be read and written.

@@ -166,6 +166,29 @@ static void Nodes() {
     }
 }
 
+// The IPv6 address passes through an override of ResolveNode, although m_ip has no room for it [API-94].
+static void OverIpv6() {
+    Observer set[2];
+    RSLNodeCollection nodes;
+    for (size_t i = 0; i < 2; i++) {
+        nodes.Append(TestNode(std::to_string(i + 1).c_str(), ports[i]));
+        nodes[i].m_ip = 0;
+        strcpy(nodes[i].m_hostName, "::1");
+        set[i].candidate = i == 0;
+        set[i].onResolved = [](RSLNode* node) { node->m_appPort = 443; };
+    }
+    for (size_t i = 0; i < 2; i++) {
+        CHECK(set[i].Start(nodes, nodes[i]));
+    }
+    set[0].Lead();
+    set[0].Execute("a");
+    CHECK(Eventually([&] { return set[1].executed == 1; }));
+    CHECK(set[1].Primary().m_ip == 0 && set[1].Primary().m_appPort == 443);
+    for (Observer& member : set) {
+        member.UnloadThisOne();
+    }
+}
+
 static void Succession() {
     Observer set[2];
     RSLNodeCollection nodes;
@@ -339,7 +362,7 @@ int main(int argc, char** argv) {
         ports[i] = atoi(argv[3 + i]);
     }
     const std::map<std::string, void (*)()> parts = {
-        {"nodes", Nodes}, {"succession", Succession}, {"restore", Restore}, {"requests", Requests}, {"paths", Paths}};
+        {"nodes", Nodes}, {"ipv6", OverIpv6}, {"succession", Succession}, {"restore", Restore}, {"requests", Requests}, {"paths", Paths}};
     parts.at(argv[1])();
     puts("done");
     return 0;

@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, SocketAddrV4, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -72,7 +72,7 @@ struct Replica {
 
 impl Replica {
     fn start(version: ProtocolVersion) -> Result<Replica, Failed> {
-        let settings = NetSettings::new(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
+        let settings = NetSettings::new(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 0));
         let net = PacketService::start(settings, &AtomicBool::new(false))?;
         Ok(Replica { net, version, started: Instant::now() })
     }
@@ -171,7 +171,7 @@ struct Source {
 }
 
 impl LearnSource for Source {
-    fn status(&self, query: &Header, _: SocketAddrV4) -> Option<Bytes> {
+    fn status(&self, query: &Header, _: SocketAddr) -> Option<Bytes> {
         response(self.version, query).encode().ok()
     }
 
@@ -196,7 +196,7 @@ fn learn_port(dir: &Path) -> Result<(), Failed> {
     let mut checked = 0;
     for (version, name, result) in probes(dir)? {
         let Some(name) = name.strip_prefix("learn: ") else { continue };
-        let mut settings = LearnSettings::new(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
+        let mut settings = LearnSettings::new(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 0));
         let slow = name.contains("then silence");
         settings.receive_timeout = if slow { RECEIVE_TIMEOUT } else { NEVER };
         let source = Arc::new(Source { version, log: log.clone() });
@@ -255,8 +255,8 @@ fn request(name: &str, version: ProtocolVersion) -> Result<Vec<u8>, Failed> {
 }
 
 /// Everything that comes back until the server closes; a reset counts as a close.
-fn ask(server: SocketAddrV4, request: &[u8]) -> Result<Vec<u8>, Failed> {
-    let mut stream = TcpStream::connect_timeout(&SocketAddr::V4(server), ANSWER_TIMEOUT)?;
+fn ask(server: SocketAddr, request: &[u8]) -> Result<Vec<u8>, Failed> {
+    let mut stream = TcpStream::connect_timeout(&server, ANSWER_TIMEOUT)?;
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     stream.write_all(request)?;
     let mut answer = Vec::new();

@@ -218,6 +218,12 @@ fn nodes_come_back_as_with_legacy() {
     answers("nodes");
 }
 
+/// [API-94]
+#[test]
+fn an_override_of_the_resolver_works_over_ipv6() {
+    answers("ipv6");
+}
+
 /// [API-101] [API-104] [HARD-566] The checkpoint of a bootstrap can be copied; a member without an election
 /// delay takes over, and the old primary names a primary meanwhile.
 #[test]

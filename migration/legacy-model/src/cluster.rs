@@ -2,7 +2,7 @@
 //! take one millisecond, and log writes are durable immediately.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -119,8 +119,8 @@ fn index_of(member: MemberId) -> usize {
     usize::try_from(member.as_number().unwrap()).unwrap() - 1
 }
 
-fn address(index: usize) -> SocketAddrV4 {
-    SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, number(index)), 1000)
+fn address(index: usize) -> SocketAddr {
+    SocketAddr::new(Ipv4Addr::new(10, 0, 0, number(index)).into(), 1000)
 }
 
 /// The set of the first `count` members.
@@ -359,7 +359,7 @@ impl Cluster {
         let others = (0..self.members.len()).filter(|other| *other != index);
         others
             .map(|other| PeerLink {
-                ip: *address(other).ip(),
+                ip: address(other).ip(),
                 learn_port: node(number(other)).effective_learn_port(),
                 member: node(number(other)).id,
                 connected: self.reaches(index, other),
@@ -415,7 +415,7 @@ impl Cluster {
                 self.members[index].inbox.push(Event::Executed { decree, save_state: false });
             }
             Effect::Fetch { fetch, from, request, .. } => {
-                let source = usize::from(from.ip().octets()[3]) - 1;
+                let source = (0..self.members.len()).find(|other| address(*other).ip() == from.ip()).unwrap();
                 self.note_message(index, source, || describe(&request));
                 self.fetches.push_back((index, fetch, source, request.header().decree));
             }

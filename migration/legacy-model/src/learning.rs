@@ -1,6 +1,6 @@
 //! transfer.md sections 2 to 4: the status round, learning votes, copying checkpoints.
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 
 use super::LegacyModel;
 use rsl_core_protocol::engine::{Apply, Effect, FetchId, FetchKind, FetchOutcome, Role, StopReason};
@@ -12,7 +12,7 @@ use rsl_core_protocol::wire::{Header, LogRange, Message, StatusResponse, Vote, V
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reply {
     status: StatusResponse,
-    from: SocketAddrV4,
+    from: SocketAddr,
 }
 
 /// What happens when a transfer ends.
@@ -49,7 +49,7 @@ impl LegacyModel {
     /// decree behind, or count towards the status round [XFER-9].
     pub(super) fn status_reply(&mut self, status: &StatusResponse) {
         let Some(peer) = self.peers.get(&status.header.member) else { return };
-        let from = SocketAddrV4::new(peer.ip(), peer.node.effective_learn_port());
+        let from = SocketAddr::new(peer.ip(), peer.node.effective_learn_port());
         if self.wanted_copy.is_some_and(|wanted| status.log.checkpointed_decree >= wanted)
             && self.background_copy.is_none()
         {
@@ -125,7 +125,7 @@ impl LegacyModel {
     }
 
     /// LEARN [XFER-14]
-    pub(super) fn learn(&mut self, from: SocketAddrV4, then: LearnThen) {
+    pub(super) fn learn(&mut self, from: SocketAddr, then: LearnThen) {
         let goal = self.head_of_cache();
         let header = Header { ballot: self.accepted.ballot(), ..self.header(self.accepted.decree()) };
         let fetch = self.next_fetch();
@@ -139,12 +139,12 @@ impl LegacyModel {
     }
 
     /// COPY [XFER-23] [XFER-24]
-    pub(super) fn copy(&mut self, from: SocketAddrV4, log: LogRange, then: LearnThen) {
+    pub(super) fn copy(&mut self, from: SocketAddr, log: LogRange, then: LearnThen) {
         let fetch = self.fetch_checkpoint(from, log);
         self.transfer = Some(Transfer { fetch, then, last: None, goal: None });
     }
 
-    fn fetch_checkpoint(&mut self, from: SocketAddrV4, log: LogRange) -> FetchId {
+    fn fetch_checkpoint(&mut self, from: SocketAddr, log: LogRange) -> FetchId {
         let decree = log.checkpointed_decree;
         let header = Header { configuration: 1, ballot: Ballot::EMPTY, ..self.header(decree) };
         let kind = FetchKind::Checkpoint { decree, size: log.checkpoint_size, promised: self.promised };

@@ -62,7 +62,7 @@ mod tests;
 mod transcript;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use rsl_core_protocol::engine::{
@@ -227,8 +227,8 @@ struct Peer {
 }
 
 impl Peer {
-    fn ip(&self) -> Ipv4Addr {
-        self.link.map_or(self.node.ip, |link| link.ip)
+    fn ip(&self) -> IpAddr {
+        self.link.map_or(self.node.ip.into(), |link| link.ip)
     }
 }
 

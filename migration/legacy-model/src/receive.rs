@@ -1,6 +1,6 @@
 //! How a legacy replica receives, dispatches and verifies messages (protocol.md sections 5 and 6).
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 
 use super::{LearnThen, LegacyModel};
 use rsl_core_protocol::engine::{AppendSeq, Destination, Direction, Effect, Event, Origin, Role};
@@ -173,7 +173,7 @@ impl LegacyModel {
         if self.role == Role::Inactive {
             return false;
         }
-        let is_peer = self.peers.get(&header.member).is_some_and(|peer| peer.ip() == *from.address.ip());
+        let is_peer = self.peers.get(&header.member).is_some_and(|peer| peer.ip() == from.address.ip());
         if header.member == self.settings.member {
             return false;
         }
@@ -258,7 +258,7 @@ impl LegacyModel {
             }
             return;
         }
-        let source = SocketAddrV4::new(*from.address.ip(), join.learn_port);
+        let source = SocketAddr::new(from.address.ip(), join.learn_port);
         if self.accepted.decree() >= join.log.min_decree_in_log && self.configuration.number > 0 {
             self.learn(source, LearnThen::Nothing);
         } else if join.log.checkpointed_decree >= self.accepted.decree() {

@@ -1,6 +1,6 @@
 //! A single-replica fixture for comparing the model with the engine, and the model's basic tests.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,7 +100,7 @@ impl<C: Consensus> TestReplica<C> {
     pub(super) fn give(&mut self, mut inputs: Vec<Event>) {
         let links = (2..=self.members).map(|peer| PeerLink {
             member: node(peer).id,
-            ip: node(peer).ip,
+            ip: node(peer).ip.into(),
             learn_port: node(peer).effective_learn_port(),
             connected: true,
             unsent: 0,
@@ -138,7 +138,7 @@ impl<C: Consensus> TestReplica<C> {
         Origin {
             connection: ConnectionId(u64::from(from)),
             direction: Direction::Inbound,
-            address: SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, from), 5000),
+            address: SocketAddr::new(Ipv4Addr::new(10, 0, 0, from).into(), 5000),
         }
     }
 

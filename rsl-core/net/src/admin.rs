@@ -1,7 +1,7 @@
 //! Sends the requests of administration tools to a replica's learn port or local socket.
 
 use std::io::{self, Read};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Clone, Copy, Debug)]
 pub enum Way<'a> {
     /// Through the replica's learn port.
-    Port(SocketAddrV4, &'a Tls),
+    Port(SocketAddr, &'a Tls),
     /// Through the replica's local socket. On Windows, the path leads to a file that holds the name of the
     /// replica's pipe.
     Socket(&'a Path),
@@ -83,7 +83,7 @@ pub fn ask(way: Way<'_>, request: &Request, timeout: Duration) -> io::Result<(An
 /// # Errors
 /// As for [`ask`], and when the request is cancelled.
 pub fn ask_member(
-    server: SocketAddrV4,
+    server: SocketAddr,
     tls: &Tls,
     request: &Request,
     (send, receive): (Duration, Duration),

@@ -5,7 +5,7 @@
 //! the lane is open, packets take it. If it fails, the socket resends what the lane has not confirmed.
 
 use std::io::{self, Read, Write};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 
 use bytes::Bytes;
 use mio::net::TcpStream;
@@ -71,7 +71,7 @@ pub(super) enum Closed {
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
     pub(super) direction: Direction,
-    pub(super) remote: SocketAddrV4,
+    pub(super) remote: SocketAddr,
     pub(super) connecting: bool,
     pub(super) readable: bool,
     pub(super) writable: bool,
@@ -110,7 +110,7 @@ impl Connection {
         registry: &Registry,
         token: Token,
         direction: Direction,
-        remote: SocketAddrV4,
+        remote: SocketAddr,
         settings: &NetSettings,
         tls: &Tls,
     ) -> io::Result<Connection> {
@@ -527,11 +527,10 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
         let (poll, socket) = (mio::Poll::new().unwrap(), TcpStream::connect(address).unwrap());
-        let remote = crate::address::of_socket(address);
-        let settings = NetSettings::new(remote);
+        let settings = NetSettings::new(address);
         let (token, direction) = (Token(2), Direction::Outbound);
         let connection =
-            Connection::new(socket, poll.registry(), token, direction, remote, &settings, &Tls::plain())
+            Connection::new(socket, poll.registry(), token, direction, address, &settings, &Tls::plain())
                 .unwrap()
                 .with_stall_timeout(Duration::from_secs(4));
         let socket = socket2::SockRef::from(&connection.socket);

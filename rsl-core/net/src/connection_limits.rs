@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::types::Instant;
@@ -39,7 +39,7 @@ pub(super) struct ClosedConnections {
     port: &'static str,
     silent: u64,
     surplus: u64,
-    from: BTreeMap<Ipv4Addr, u64>,
+    from: BTreeMap<IpAddr, u64>,
     /// When the next report is due, if there is anything to report.
     next_report: Option<Instant>,
     /// When the last report was made.
@@ -59,7 +59,7 @@ impl ClosedConnections {
         }
     }
 
-    pub(super) fn count(&mut self, now: Instant, from: Ipv4Addr, why: CloseReason) {
+    pub(super) fn count(&mut self, now: Instant, from: IpAddr, why: CloseReason) {
         match why {
             CloseReason::Silent => self.silent += 1,
             CloseReason::Surplus => self.surplus += 1,
@@ -90,13 +90,10 @@ impl ClosedConnections {
 
 impl fmt::Display for ClosedConnections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut from: Vec<(u64, Ipv4Addr)> = self.from.iter().map(|(ip, count)| (*count, *ip)).collect();
+        let mut from: Vec<(u64, IpAddr)> = self.from.iter().map(|(ip, count)| (*count, *ip)).collect();
         from.sort_unstable_by(|a, b| b.cmp(a));
-        let named: Vec<String> = from
-            .iter()
-            .take(MAX_NAMED_ADDRESSES)
-            .map(|(count, ip)| format!("{} ({count})", crate::address::real_ip(*ip)))
-            .collect();
+        let named: Vec<String> =
+            from.iter().take(MAX_NAMED_ADDRESSES).map(|(count, ip)| format!("{ip} ({count})")).collect();
         write!(
             f,
             "{} connections to the {} port were closed: {} sent no complete request in time, {} were too many; from {}",
@@ -117,7 +114,7 @@ impl fmt::Display for ClosedConnections {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OpenConnection {
     pub(super) token: usize,
-    pub(super) from: Ipv4Addr,
+    pub(super) from: IpAddr,
     /// Whether a member has sent a message on this connection.
     pub(super) is_member: bool,
     /// Whether a complete packet or request has arrived on this connection.
@@ -139,9 +136,9 @@ pub(super) enum AcceptDecision {
 /// the total limit is reached, and `scarce` means that the process is running out of file
 /// descriptors [HARD-103].
 pub(super) fn decide_on_accept(
-    ip: Ipv4Addr,
+    ip: IpAddr,
     open: &[OpenConnection],
-    is_peer: impl Fn(Ipv4Addr) -> bool,
+    is_peer: impl Fn(IpAddr) -> bool,
     full: bool,
     scarce: bool,
 ) -> AcceptDecision {
@@ -172,12 +169,12 @@ pub(super) fn decide_on_accept(
 /// A non-member can evict a connection of an address that has more connections than `ip`. It can also evict a
 /// connection from `ip` that has sent nothing.
 fn decide_for_non_member(
-    ip: Ipv4Addr,
+    ip: IpAddr,
     open: &[OpenConnection],
-    is_peer: impl Fn(Ipv4Addr) -> bool,
+    is_peer: impl Fn(IpAddr) -> bool,
     has_room: bool,
 ) -> AcceptDecision {
-    let mut counts: BTreeMap<Ipv4Addr, usize> = BTreeMap::from([(ip, 0)]);
+    let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::from([(ip, 0)]);
     for connection in open.iter().filter(|connection| !is_peer(connection.from)) {
         *counts.entry(connection.from).or_default() += 1;
     }
@@ -217,8 +214,8 @@ fn first_to_close<'a>(candidates: impl Iterator<Item = &'a OpenConnection>) -> O
 mod tests {
     use super::*;
 
-    fn ip(last: u8) -> Ipv4Addr {
-        Ipv4Addr::new(10, 0, 0, last)
+    fn ip(last: u8) -> IpAddr {
+        [10, 0, 0, last].into()
     }
 
     fn at(seconds: u64) -> Instant {
@@ -248,7 +245,7 @@ mod tests {
         assert_eq!(turned.deadline(), Some(at(161)));
         for last in 0..=u8::MAX {
             turned.count(at(103), ip(last), CloseReason::Silent);
-            turned.count(at(103), Ipv4Addr::new(10, 0, 1, last), CloseReason::Silent);
+            turned.count(at(103), [10, 0, 1, last].into(), CloseReason::Silent);
         }
         assert_eq!((turned.silent, turned.from.len()), (513, MAX_COUNTED_ADDRESSES), "memory is bounded");
     }

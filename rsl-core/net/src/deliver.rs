@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 
@@ -56,11 +56,11 @@ struct PeerFacts {
     /// entry is `None` if the sender attached no announcement, as a legacy replica does.
     announcements: Vec<Option<Announcement>>,
     /// The feature bits that each peer has announced in its replies, by the peer's address.
-    features: BTreeMap<SocketAddrV4, u64>,
+    features: BTreeMap<SocketAddr, u64>,
     /// The lane addresses that peers have sent in this pass of the poll loop, each with its connection.
     lanes: Vec<(ConnectionId, LaneAddress)>,
     /// The peers that sent messages from an unexpected address, each with that address.
-    unexpected_sources: BTreeMap<MemberId, Ipv4Addr>,
+    unexpected_sources: BTreeMap<MemberId, IpAddr>,
 }
 
 /// Summarizes the data that was received while reading a connection.
@@ -98,13 +98,13 @@ impl Reception {
 
     /// Returns the feature bits of the peer at this address, or `None` if the peer has sent no
     /// `Announcement`.
-    pub(super) fn features(&self, address: SocketAddrV4) -> Option<u64> {
+    pub(super) fn features(&self, address: SocketAddr) -> Option<u64> {
         self.facts.features.get(&address).copied()
     }
 
     /// Forgets the feature bits that were announced from `address`, because no peer uses that address any
     /// more.
-    pub(super) fn forget(&mut self, address: SocketAddrV4) {
+    pub(super) fn forget(&mut self, address: SocketAddr) {
         self.facts.features.remove(&address);
     }
 
@@ -116,7 +116,7 @@ impl Reception {
         std::mem::take(&mut self.facts.lanes)
     }
 
-    pub(super) fn take_unexpected_sources(&mut self) -> BTreeMap<MemberId, Ipv4Addr> {
+    pub(super) fn take_unexpected_sources(&mut self) -> BTreeMap<MemberId, IpAddr> {
         std::mem::take(&mut self.facts.unexpected_sources)
     }
 
@@ -191,7 +191,7 @@ impl PayloadHandler<'_> {
             Ok(message) => message,
             Err(error) => {
                 stats.malformed_messages += 1;
-                match self.peers.with_ip(*from.address.ip()) {
+                match self.peers.with_ip(from.address.ip()) {
                     Some(index) => self.peers.get_mut(index).warn_undecodable(self.now, &error),
                     None => tracing::debug!(from = %from.address, %error, "malformed message dropped"),
                 }
@@ -220,7 +220,7 @@ impl PayloadHandler<'_> {
         let known_ip = match self.peers.index_of(member) {
             Some(index) => self.recognize(index, &message, trusts_any_source),
             // The sender is not in this replica's configuration, so only its own word gives its address.
-            None if trusts_any_source => claimed_address(&message, announcement.as_ref(), *from.address.ip()),
+            None if trusts_any_source => claimed_address(&message, announcement.as_ref(), from.address.ip()),
             None => None,
         };
         if Announcement::fits(&message) {
@@ -228,7 +228,7 @@ impl PayloadHandler<'_> {
         }
         // Report the member's known address instead of the source address, because the engine uses the
         // reported address to find the member's learn port.
-        let address = known_ip.map_or(from.address, |ip| SocketAddrV4::new(ip, from.address.port()));
+        let address = known_ip.map_or(from.address, |ip| SocketAddr::new(ip, from.address.port()));
         self.events.push(NetEvent::Message { from: Origin { address, ..from }, message });
         Ok(())
     }
@@ -252,10 +252,10 @@ impl PayloadHandler<'_> {
 
     /// Checks that `message` comes from an address of the peer at `index`, whose id it carries. Returns the
     /// address at which this replica reaches that peer, or `None` if the sender is not recognized [HARD-104].
-    fn recognize(&mut self, index: usize, message: &Message, trusts_any_source: bool) -> Option<Ipv4Addr> {
+    fn recognize(&mut self, index: usize, message: &Message, trusts_any_source: bool) -> Option<IpAddr> {
         let header = message.header();
         let direction = self.origin.direction;
-        let source = *self.origin.address.ip();
+        let source = self.origin.address.ip();
         let current_ip = self.peers[index].ip();
         let host = self.peers.host_mut(index);
 
@@ -286,21 +286,16 @@ impl PayloadHandler<'_> {
 
 /// Returns the address that an unknown sender reports for itself. The address is taken from the member list
 /// of a Bootstrap message, or from the `Announcement` of any other message.
-fn claimed_address(
-    message: &Message,
-    announcement: Option<&Announcement>,
-    source: Ipv4Addr,
-) -> Option<Ipv4Addr> {
+fn claimed_address(message: &Message, announcement: Option<&Announcement>, source: IpAddr) -> Option<IpAddr> {
     let claimed = if let Message::Bootstrap(bootstrap) = message {
         bootstrap.members.get(bootstrap.header.member)?.ip
     } else {
         announcement?.ip
     };
-    // Ignore addresses that are meaningful only to the sender: an IPv4 placeholder for an IPv6 address
-    // (0.0.0.0/8), or the loopback address of a remote host.
-    let is_placeholder = claimed.octets()[0] == 0;
+    // Ignore addresses that do not lead to the sender: 0.0.0.0/8, and the loopback address of a remote host.
+    let is_no_host = claimed.octets()[0] == 0;
     let is_remote_loopback = claimed.is_loopback() && !source.is_loopback();
-    if is_placeholder || is_remote_loopback { None } else { Some(claimed) }
+    if is_no_host || is_remote_loopback { None } else { Some(claimed.into()) }
 }
 
 /// The error for a member that uses the certificate of another member.

@@ -1,7 +1,7 @@
 //! Handles hosts with several addresses, and members whose source address differs from the address at which
 //! they are reached.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::service::PacketService;
@@ -15,9 +15,9 @@ pub const HEAD_START: Duration = Duration::from_millis(250);
 /// silent address delays the others little. The second round uses `timeout`. If all calls fail, returns the
 /// error of the first address. Returns `None` if there are no addresses.
 pub fn try_each<T, E>(
-    addresses: &[SocketAddrV4],
+    addresses: &[SocketAddr],
     timeout: Duration,
-    mut attempt: impl FnMut(SocketAddrV4, Duration) -> Result<T, E>,
+    mut attempt: impl FnMut(SocketAddr, Duration) -> Result<T, E>,
 ) -> Option<Result<T, E>> {
     if addresses.len() > 1
         && timeout > HEAD_START
@@ -41,7 +41,7 @@ impl PacketService {
     /// After each failure the resolver switches to the next address, so a working address is found before an
     /// election needs it. Transfers use only the working address, because the other addresses may be stale
     /// and belong to another set.
-    pub fn set_addresses(&mut self, now: Instant, member: MemberId, addresses: Vec<Ipv4Addr>) {
+    pub fn set_addresses(&mut self, now: Instant, member: MemberId, addresses: Vec<IpAddr>) {
         let Some(index) = self.peers.index_of(member) else { return };
         let peer = &self.peers[index];
         let is_known_by_name = peer.node.ip.is_unspecified();
@@ -84,9 +84,9 @@ mod tests {
 
     #[test]
     fn a_silent_address_gets_the_whole_time_only_after_the_others_were_tried() {
-        let addresses = [1, 2, 3].map(|port| SocketAddrV4::new(Ipv4Addr::LOCALHOST, port));
+        let addresses = [1, 2, 3].map(|port| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port));
         let long = Duration::from_secs(5);
-        let attempts = |addresses: &[SocketAddrV4], works: (u16, Duration)| {
+        let attempts = |addresses: &[SocketAddr], works: (u16, Duration)| {
             let mut made = Vec::new();
             let result = try_each(addresses, long, |address, limit| {
                 made.push((address.port(), limit == long));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use mio::net::TcpStream;
@@ -63,7 +63,7 @@ pub(super) struct Inbounds {
     /// The connections, sorted by their tokens. They are large, and the boxes keep a removal cheap.
     open: Vec<(usize, Box<Inbound>)>,
     /// The remote addresses of the open connections.
-    addresses: BTreeSet<SocketAddrV4>,
+    addresses: BTreeSet<SocketAddr>,
     closed: ClosedConnections,
 }
 
@@ -97,7 +97,7 @@ impl Inbounds {
     }
 
     /// The tokens and addresses of the connections that meet a condition.
-    fn select(&self, condition: impl Fn(&Inbound) -> bool) -> Vec<(usize, SocketAddrV4)> {
+    fn select(&self, condition: impl Fn(&Inbound) -> bool) -> Vec<(usize, SocketAddr)> {
         let selected = self.iter().filter(|(_, inbound)| condition(inbound));
         selected.map(|(token, inbound)| (*token, inbound.connection.remote)).collect()
     }
@@ -118,7 +118,7 @@ impl PacketService {
                 continue;
             }
             let is_handshake_of_non_member =
-                connection.is_handshaking() && self.peers.with_ip(*connection.remote.ip()).is_none();
+                connection.is_handshaking() && self.peers.with_ip(connection.remote.ip()).is_none();
             if is_handshake_of_non_member {
                 if handshakes_left == 0 {
                     self.pending_work.is_unfinished = true;
@@ -167,7 +167,7 @@ impl PacketService {
         while self.buffered_bytes() > self.settings.receive_memory {
             let buffering = self.inbound.iter().filter(|(_, inbound)| inbound.connection.buffered() > 0);
             let victim = buffering.max_by_key(|&(&token, inbound)| {
-                let is_non_member = !self.is_peer(*inbound.connection.remote.ip());
+                let is_non_member = !self.is_peer(inbound.connection.remote.ip());
                 (is_non_member, inbound.connection.buffered(), token)
             });
             let Some((&token, _)) = victim else { return };
@@ -200,7 +200,7 @@ impl PacketService {
 
     /// Adds an accepted connection, if the limits allow it or another one can make room.
     #[cold]
-    pub(super) fn admit(&mut self, now: Instant, socket: TcpStream, remote: SocketAddrV4) {
+    pub(super) fn admit(&mut self, now: Instant, socket: TcpStream, remote: SocketAddr) {
         if self.inbound.addresses.contains(&remote) {
             self.stats.refused += 1;
             tracing::debug!(%remote, "connection refused: one from the same address and port is open");
@@ -211,7 +211,7 @@ impl PacketService {
         let is_peer = |ip| self.is_peer(ip);
         let open = self.open_connections();
         match connection_limits::decide_on_accept(
-            *remote.ip(),
+            remote.ip(),
             &open,
             is_peer,
             is_full,
@@ -221,7 +221,7 @@ impl PacketService {
             AcceptDecision::Replace(token) => self.evict(now, token),
             AcceptDecision::Refuse => {
                 self.stats.refused += 1;
-                self.inbound.closed.count(now, *remote.ip(), CloseReason::Surplus);
+                self.inbound.closed.count(now, remote.ip(), CloseReason::Surplus);
                 return;
             }
         }
@@ -262,7 +262,7 @@ impl PacketService {
     fn open_connections(&self) -> Vec<OpenConnection> {
         let describe = |(&token, inbound): (&usize, &Inbound)| OpenConnection {
             token,
-            from: *inbound.connection.remote.ip(),
+            from: inbound.connection.remote.ip(),
             is_member: inbound.is_member,
             has_sent_packet: inbound.has_sent_packet,
             last_active: inbound.last_active,
@@ -272,7 +272,7 @@ impl PacketService {
 
     fn evict(&mut self, now: Instant, token: usize) {
         if let Some(inbound) = self.inbound.get_mut(token) {
-            let ip = *inbound.connection.remote.ip();
+            let ip = inbound.connection.remote.ip();
             self.inbound.closed.count(now, ip, CloseReason::Surplus);
             self.close_inbound(token, &Closed::Evicted);
         }
@@ -285,7 +285,7 @@ impl PacketService {
         let timeout = self.settings.send_timeout;
         let is_late = |inbound: &Inbound| inbound.deadline(timeout).is_some_and(|deadline| deadline <= now);
         for (token, remote) in self.inbound.select(is_late) {
-            self.inbound.closed.count(now, *remote.ip(), CloseReason::Silent);
+            self.inbound.closed.count(now, remote.ip(), CloseReason::Silent);
             self.close_inbound(token, &Closed::Silent);
         }
         self.inbound.closed.report(now);

@@ -17,7 +17,6 @@
 //! | [`hosts`] | hosts with several addresses, and members that call from other addresses |
 //! | `socket.rs` | creates listeners and outbound sockets with their options |
 //! | `settings.rs`, `stats.rs` | settings and counters of the packet service |
-//! | [`address`] | IPv6 addresses in the place of IPv4 ones |
 //! | [`admin`] | the requests of operators' tools, and their local socket or named pipe |
 //! | [`lane`] | a faster second path, such as RDMA |
 //! | `trunk` | one connection for the lanes of many replicas between two processes |
@@ -31,7 +30,6 @@
 // They panic if the output is closed or the disk is full [HARD-581].
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
-pub mod address;
 pub mod admin;
 mod connection;
 mod connection_limits;
@@ -63,6 +61,7 @@ use rsl_core_protocol::{engine, types, wire};
 use rsl_core_system::{descriptors, limits, threads};
 
 pub use deliver::NetEvent;
+pub use listener::canonical;
 pub use local_users::write_spare_secret;
 pub use peer::PeerHealth;
 pub use poller::Waker;

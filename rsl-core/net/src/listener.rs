@@ -1,13 +1,12 @@
 //! A listening socket that pauses after it fails to accept a connection.
 
 use std::io;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use mio::Interest;
 use mio::net::{TcpListener, TcpStream};
 
-use crate::address::of_socket;
 use crate::descriptors::NotInherited;
 use crate::limits;
 use crate::local_users::OwnUserOnly;
@@ -18,6 +17,14 @@ use crate::types::{Instant, LogLimit};
 pub(crate) const ACCEPT_BUDGET: usize = 64;
 /// The pause after a failed accept, for instance because no file descriptors are left [HARD-19].
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The form in which the library compares addresses. A dual-stack socket reports an IPv4 peer as
+/// `::ffff:a.b.c.d`, which becomes `a.b.c.d`. The scope id and the flow label are dropped, because a list of
+/// members has neither.
+#[must_use]
+pub const fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
 
 /// The listener of the packet port or of the learn port.
 #[derive(Debug)]
@@ -53,8 +60,8 @@ impl Listener {
         self.own_user_only.as_mut().map_or(Ok(()), |users| users.may_dial(now, member))
     }
 
-    pub(crate) fn address(&self) -> io::Result<SocketAddrV4> {
-        self.socket.as_ref().ok_or(io::ErrorKind::NotConnected)?.1.local_addr().map(of_socket)
+    pub(crate) fn address(&self) -> io::Result<SocketAddr> {
+        self.socket.as_ref().ok_or(io::ErrorKind::NotConnected)?.1.local_addr().map(canonical)
     }
 
     pub(crate) fn close(&mut self) {
@@ -77,7 +84,7 @@ impl Listener {
         &mut self,
         now: Instant,
         poller: &Poller,
-    ) -> io::Result<Option<(TcpStream, SocketAddrV4)>> {
+    ) -> io::Result<Option<(TcpStream, SocketAddr)>> {
         use io::ErrorKind::{ConnectionAborted, ConnectionReset, Interrupted, WouldBlock};
         let Some((_, listener)) = &mut self.socket else { return Ok(None) };
         while self.accept_at.is_some_and(|at| at <= now) {
@@ -89,7 +96,7 @@ impl Listener {
                 Ok((socket, remote)) => {
                     let users = self.own_user_only.as_mut();
                     let is_admitted = users.is_none_or(|users| users.admits(now, &socket, remote));
-                    return Ok(is_admitted.then(|| (socket, of_socket(remote))));
+                    return Ok(is_admitted.then(|| (socket, canonical(remote))));
                 }
                 Err(error) if error.kind() == WouldBlock => self.accept_at = None,
                 // These errors concern only the connection that was being accepted.
@@ -126,7 +133,7 @@ mod tests {
         let (address, now) = (listener.address().unwrap(), Instant::default());
         let accepts = |listener: &mut Listener, poller: &Poller, client: &std::net::TcpStream| {
             let (_, remote) = listener.accept(now, poller).unwrap().expect("a connection waits");
-            assert_eq!(remote, of_socket(client.local_addr().unwrap()));
+            assert_eq!(remote, client.local_addr().unwrap());
             assert!(listener.accept(now, poller).unwrap().is_none());
             assert_eq!(listener.deadline(), None);
         };
@@ -139,5 +146,13 @@ mod tests {
         assert!(events.iter().any(|event| event.token() == poller.listener_token()));
         listener.ready();
         accepts(&mut listener, &poller, &late);
+    }
+
+    /// [WIRE-4]
+    #[test]
+    fn a_peer_has_one_form_of_its_address() {
+        let scoped = std::net::SocketAddrV6::new("fd00::7".parse().unwrap(), 1, 5, 2);
+        assert_eq!(canonical(scoped.into()), "[fd00::7]:1".parse().unwrap());
+        assert_eq!(canonical("[::ffff:10.0.0.1]:1".parse().unwrap()), "10.0.0.1:1".parse().unwrap());
     }
 }

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use mio::net::TcpStream;
@@ -17,7 +17,6 @@ use super::deliver::NetEvent;
 use super::queue::{Packet, SendQueue};
 use super::service::PacketService;
 use super::socket;
-use crate::address::real;
 use crate::engine::Direction;
 use crate::limits;
 use crate::types::{Instant, MemberId};
@@ -66,9 +65,9 @@ impl Outbound {
 pub(super) struct Outbounds {
     /// The connections, sorted by the address of the peer. Every turn scans them, which is cheapest in a
     /// vector.
-    all: Vec<(SocketAddrV4, Outbound)>,
+    all: Vec<(SocketAddr, Outbound)>,
     /// The addresses of the connections that have a socket, by token.
-    tokens: BTreeMap<usize, SocketAddrV4>,
+    tokens: BTreeMap<usize, SocketAddr>,
     /// A buffer for the packets that one write has completed.
     completed: Vec<Packet>,
     /// The members whose connection has closed since the last call of `take_reset`.
@@ -77,16 +76,15 @@ pub(super) struct Outbounds {
 
 impl Outbounds {
     /// The index of `address` in `all`, or as an error the index at which it would be inserted.
-    fn find(&self, address: SocketAddrV4) -> Result<usize, usize> {
-        let key = |address: SocketAddrV4| u64::from(address.ip().to_bits()) << 16 | u64::from(address.port());
-        self.all.binary_search_by_key(&key(address), |(known, _)| key(*known))
+    fn find(&self, address: SocketAddr) -> Result<usize, usize> {
+        self.all.binary_search_by_key(&address, |(known, _)| *known)
     }
 
-    pub(super) fn get(&self, address: SocketAddrV4) -> Option<&Outbound> {
+    pub(super) fn get(&self, address: SocketAddr) -> Option<&Outbound> {
         self.find(address).ok().map(|index| &self.all[index].1)
     }
 
-    fn get_mut(&mut self, address: SocketAddrV4) -> Option<&mut Outbound> {
+    fn get_mut(&mut self, address: SocketAddr) -> Option<&mut Outbound> {
         self.find(address).ok().map(|index| &mut self.all[index].1)
     }
 
@@ -104,7 +102,7 @@ impl Outbounds {
     }
 
     /// Ends the pause after a failed TLS handshake with `address`.
-    pub(super) fn end_tls_pause(&mut self, now: Instant, address: SocketAddrV4) {
+    pub(super) fn end_tls_pause(&mut self, now: Instant, address: SocketAddr) {
         if let Some(outbound) = self.get_mut(address).filter(|outbound| !outbound.tls_pause.is_zero()) {
             outbound.next_attempt = outbound.next_attempt.min(now + RECONNECT_PAUSE);
         }
@@ -112,27 +110,27 @@ impl Outbounds {
 
     /// The send queue for an address. If packets are queued, the next write opens a connection to that
     /// address.
-    pub(super) fn queue(&mut self, address: SocketAddrV4) -> &mut SendQueue {
+    pub(super) fn queue(&mut self, address: SocketAddr) -> &mut SendQueue {
         let index = self.find(address).unwrap_or_else(|index| self.add(index, address));
         &mut self.all[index].1.queue
     }
 
     #[cold]
-    fn add(&mut self, index: usize, address: SocketAddrV4) -> usize {
+    fn add(&mut self, index: usize, address: SocketAddr) -> usize {
         self.all.insert(index, (address, Outbound::default()));
         index
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&SocketAddrV4, &Outbound)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&SocketAddr, &Outbound)> {
         self.all.iter().map(|(address, outbound)| (address, outbound))
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&SocketAddrV4, &mut Outbound)> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&SocketAddr, &mut Outbound)> {
         self.all.iter_mut().map(|(address, outbound)| (&*address, outbound))
     }
 
     /// The addresses of the connections that meet a condition.
-    pub(super) fn addresses(&self, condition: impl Fn(SocketAddrV4, &Outbound) -> bool) -> Vec<SocketAddrV4> {
+    pub(super) fn addresses(&self, condition: impl Fn(SocketAddr, &Outbound) -> bool) -> Vec<SocketAddr> {
         self.iter()
             .filter(|(address, outbound)| condition(**address, outbound))
             .map(|(address, _)| *address)
@@ -144,7 +142,7 @@ impl PacketService {
     /// Returns when to connect to `address` next, or `None` if no new connection is needed. If the peer has
     /// sent an `Announcement`, the replica reconnects even with nothing to send. A peer that has lost its
     /// disk thus discovers the existing set, instead of creating a new set [HARD-395].
-    pub(super) fn next_connect_time(&self, address: SocketAddrV4, outbound: &Outbound) -> Option<Instant> {
+    pub(super) fn next_connect_time(&self, address: SocketAddr, outbound: &Outbound) -> Option<Instant> {
         if outbound.connection.is_some() {
             return None;
         }
@@ -168,7 +166,7 @@ impl PacketService {
                 match connection.continue_connecting() {
                     Ok(true) => {
                         self.stats.connected += 1;
-                        tracing::info!(address = %real(address), "connected to a peer");
+                        tracing::info!(%address, "connected to a peer");
                         connected.push(address);
                     }
                     Ok(false) => continue,
@@ -209,7 +207,7 @@ impl PacketService {
     /// before it accepts others. It is tracked like any other request, so a successful send marks the peer as
     /// connected.
     #[cold]
-    fn greet(&mut self, now: Instant, address: SocketAddrV4) {
+    fn greet(&mut self, now: Instant, address: SocketAddr) {
         let Some(greeting) = &self.greeting else { return };
         let Some(outbound) = self.outbound.get_mut(address) else { return };
         let index = self.peers.with_address(address).next();
@@ -242,16 +240,10 @@ impl PacketService {
     /// Sets the addresses to which this replica's host name resolves. A replica that listens on all addresses
     /// uses them as source addresses for its outbound connections. Existing connections from any other source
     /// address are replaced.
-    pub fn set_own_addresses(
-        &mut self,
-        now: Instant,
-        addresses: Vec<std::net::Ipv4Addr>,
-        events: &mut Vec<NetEvent>,
-    ) {
+    pub fn set_own_addresses(&mut self, now: Instant, addresses: Vec<IpAddr>, events: &mut Vec<NetEvent>) {
         self.own_addresses = addresses;
-        let has_other_source = |remote: SocketAddrV4, outbound: &Outbound| {
+        let has_other_source = |remote: SocketAddr, outbound: &Outbound| {
             let Some(listed) = socket::listed_source(&self.own_addresses, remote) else { return false };
-            let listed = crate::address::real_ip(listed);
             outbound.connection.as_ref().is_some_and(|connection| connection.local_ip() != Some(listed))
         };
         for remote in self.outbound.addresses(has_other_source) {
@@ -267,7 +259,7 @@ impl PacketService {
     pub(super) fn close_outbound(
         &mut self,
         now: Instant,
-        address: SocketAddrV4,
+        address: SocketAddr,
         reason: &Closed,
         events: &mut Vec<NetEvent>,
     ) {
@@ -310,7 +302,7 @@ impl PacketService {
     fn abort_packets(
         &mut self,
         now: Instant,
-        address: SocketAddrV4,
+        address: SocketAddr,
         packets: impl IntoIterator<Item = Packet>,
     ) {
         for packet in packets {
@@ -329,7 +321,7 @@ impl PacketService {
     fn report_unreachable(
         &mut self,
         now: Instant,
-        address: SocketAddrV4,
+        address: SocketAddr,
         reason: &Closed,
         events: &mut Vec<NetEvent>,
     ) {
@@ -337,14 +329,14 @@ impl PacketService {
             let has_answered = self.peers.host_mut(index).has_answered;
             let peer = self.peers.get_mut(index);
             if peer.report_unreachable(now, has_answered) {
-                tracing::info!(peer = %peer.node.id, address = %real(address), %reason, "no connection to a peer");
+                tracing::info!(peer = %peer.node.id, %address, %reason, "no connection to a peer");
                 events.push(NetEvent::Unreachable(peer.node.id));
             }
         }
     }
 
     /// Removes the entry for `address` if it has no peer, no connection and no queued packets [WIRE-17].
-    pub(super) fn forget_if_unused(&mut self, address: SocketAddrV4) {
+    pub(super) fn forget_if_unused(&mut self, address: SocketAddr) {
         let is_idle = |outbound: &Outbound| outbound.connection.is_none() && outbound.queue.is_empty();
         let has_peer = self.peers.with_address(address).next().is_some();
         if !has_peer && self.outbound.get(address).is_some_and(is_idle) {
@@ -374,7 +366,7 @@ impl PacketService {
 
     /// Accounts for a packet of a connection that has timed out. Only a packet that is late itself counts as
     /// a failure of the peer.
-    fn drop_after_timeout(&mut self, now: Instant, address: SocketAddrV4, packet: &Packet) {
+    fn drop_after_timeout(&mut self, now: Instant, address: SocketAddr, packet: &Packet) {
         let peer = self.peers.owner(packet.owner);
         let is_late = packet.deadline <= now;
         if !is_late {
@@ -389,7 +381,7 @@ impl PacketService {
         let Some(peer) = peer else { return };
         let has_become_failed = peer.timed_out(now);
         if has_become_failed {
-            tracing::warn!(peer = %peer.node.id, address = %real(address), "peer marked failed");
+            tracing::warn!(peer = %peer.node.id, %address, "peer marked failed");
         }
     }
 
@@ -480,7 +472,7 @@ impl PacketService {
     }
 
     #[cold]
-    fn dial(&mut self, now: Instant, address: SocketAddrV4) -> Result<(), Closed> {
+    fn dial(&mut self, now: Instant, address: SocketAddr) -> Result<(), Closed> {
         let Some(outbound) = self.outbound.get_mut(address) else {
             return Ok(());
         };
@@ -492,10 +484,9 @@ impl PacketService {
     }
 
     /// Begins to open a connection.
-    pub(super) fn connect(&mut self, now: Instant, address: SocketAddrV4) -> io::Result<Connection> {
-        let local =
-            socket::listed_source(&self.own_addresses, address).unwrap_or(*self.settings.address.ip());
-        self.listener.may_dial(now, real(address))?;
+    pub(super) fn connect(&mut self, now: Instant, address: SocketAddr) -> io::Result<Connection> {
+        let local = socket::listed_source(&self.own_addresses, address).unwrap_or(self.settings.address.ip());
+        self.listener.may_dial(now, address)?;
         let socket = TcpStream::from_std(limits::open_reserved(|| socket::connect(local, address))?);
         let token = self.poller.new_token();
         let (registry, tls) = (self.poller.registry(), self.tls_state.tls());
@@ -516,6 +507,6 @@ impl PacketService {
         }
         self.outbound.install(connection);
         self.abort_packets(now, address, packets);
-        tracing::info!(address = %real(address), "a connection was renewed with the first secret");
+        tracing::info!(%address, "a connection was renewed with the first secret");
     }
 }

@@ -1,6 +1,6 @@
 //! The outbound traffic of a peer: outstanding packets, failures, and when to try again.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::types::{Instant, LogLimit, MemberId, Node};
@@ -56,7 +56,7 @@ pub(super) struct Peer {
     pub(super) key: PeerKey,
     pub(super) node: Node,
     /// The address in use, configured or resolved; 0.0.0.0 means unknown.
-    ip: Ipv4Addr,
+    ip: IpAddr,
     port: u16,
     learn_port: u16,
     /// The number of outstanding packets: submitted, but neither sent nor dropped yet.
@@ -89,7 +89,7 @@ impl Peer {
     pub(super) fn new(key: PeerKey, node: Node) -> Peer {
         Peer {
             key,
-            ip: node.ip,
+            ip: node.ip.into(),
             port: node.rsl_port,
             learn_port: node.effective_learn_port(),
             node,
@@ -105,12 +105,12 @@ impl Peer {
     }
 
     /// The peer's address and packet port; `None` means unresolved.
-    pub(super) fn address(&self) -> Option<SocketAddrV4> {
-        (!self.ip.is_unspecified()).then(|| SocketAddrV4::new(self.ip, self.port))
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        (!self.ip.is_unspecified()).then(|| SocketAddr::new(self.ip, self.port))
     }
 
     /// The peer's IP address; 0.0.0.0 means unresolved.
-    pub(super) fn ip(&self) -> Ipv4Addr {
+    pub(super) fn ip(&self) -> IpAddr {
         self.ip
     }
 
@@ -126,8 +126,8 @@ impl Peer {
 
     /// Sets the peer's resolved address, and returns whether the address has changed. A change resets the
     /// peer's counters and health [PROTO-158].
-    pub(super) fn resolved(&mut self, key: PeerKey, address: SocketAddrV4, learn_port: u16) -> bool {
-        let ip = *address.ip();
+    pub(super) fn resolved(&mut self, key: PeerKey, address: SocketAddr, learn_port: u16) -> bool {
+        let ip = address.ip();
         let port = address.port();
         if (self.ip, self.port, self.learn_port) == (ip, port, learn_port) {
             return false;
@@ -137,7 +137,7 @@ impl Peer {
     }
 
     /// Whether a request may be sent to the peer at this time [WIRE-28] [PROTO-105] [PROTO-108].
-    pub(super) fn may_send(&self, now: Instant, max_outstanding: u32) -> Result<SocketAddrV4, Skip> {
+    pub(super) fn may_send(&self, now: Instant, max_outstanding: u32) -> Result<SocketAddr, Skip> {
         let address = self.address().ok_or(Skip::Unresolved)?;
         if self.outstanding >= max_outstanding {
             return Err(Skip::Busy);
@@ -218,6 +218,8 @@ impl Peer {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
 
     fn peer(ip: Ipv4Addr) -> Peer {
@@ -294,12 +296,12 @@ mod tests {
     #[test]
     fn a_changed_address_resets_the_counters() {
         let mut peer = peer(Ipv4Addr::UNSPECIFIED);
-        let first = SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 1), 20000);
+        let first = SocketAddr::new(Ipv4Addr::new(10, 0, 0, 1).into(), 20000);
         assert!(peer.resolved(PeerKey(2), first, 20001));
         peer.submitted(at(0));
         assert!(!peer.resolved(PeerKey(3), first, 20001));
         assert_eq!((peer.key, peer.outstanding), (PeerKey(2), 1));
-        assert!(peer.resolved(PeerKey(4), SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 2), 20000), 20001));
+        assert!(peer.resolved(PeerKey(4), SocketAddr::new(Ipv4Addr::new(10, 0, 0, 2).into(), 20000), 20001));
         assert_eq!((peer.key, peer.outstanding, peer.last_send), (PeerKey(4), 0, None));
     }
 }

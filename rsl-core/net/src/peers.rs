@@ -2,7 +2,7 @@
 //! peers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 
 use super::peer::{Peer, PeerKey};
@@ -17,7 +17,7 @@ pub(super) struct Peers {
     by_member: MemberMap<usize>,
     by_key: BTreeMap<PeerKey, usize>,
     /// The IP address, packet port and index of each peer. Several peers can have the same address.
-    by_address: BTreeSet<(Ipv4Addr, u16, usize)>,
+    by_address: BTreeSet<(IpAddr, u16, usize)>,
     last_key: u64,
 }
 
@@ -26,10 +26,10 @@ pub(super) struct Peers {
 pub(super) struct Host {
     /// All addresses of the peer, whether they are configured in the member list or resolved from its host
     /// name.
-    pub(super) addresses: Vec<Ipv4Addr>,
+    pub(super) addresses: Vec<IpAddr>,
     /// The latest source address, such as a proxy's, that the peer has used although it is not in
     /// `addresses`. The peer was recognized by its certificate.
-    pub(super) certified_source: Option<Ipv4Addr>,
+    pub(super) certified_source: Option<IpAddr>,
     /// Whether the peer has answered at the address in use.
     pub(super) has_answered: bool,
 }
@@ -90,22 +90,22 @@ impl Peers {
     }
 
     /// The index of a peer that has this IP address, or connects from it.
-    pub(super) fn with_ip(&self, ip: Ipv4Addr) -> Option<usize> {
+    pub(super) fn with_ip(&self, ip: IpAddr) -> Option<usize> {
         let in_use = self.by_address.range((ip, 0, 0)..=(ip, u16::MAX, usize::MAX)).next();
         let has_ip = |host: &Host| host.addresses.contains(&ip) || host.certified_source == Some(ip);
         in_use.map(|(_, _, index)| *index).or_else(|| self.hosts.iter().position(has_ip))
     }
 
     /// The indexes of the peers whose packets go to this address.
-    pub(super) fn with_address(&self, address: SocketAddrV4) -> impl Iterator<Item = usize> {
-        let ip = *address.ip();
+    pub(super) fn with_address(&self, address: SocketAddr) -> impl Iterator<Item = usize> {
+        let ip = address.ip();
         let port = address.port();
         self.by_address.range((ip, port, 0)..=(ip, port, usize::MAX)).map(|(_, _, index)| *index)
     }
 
     /// Sets the resolved address of the peer at index `index`, and returns whether it has changed. See
     /// [`Peer::resolved`].
-    pub(super) fn resolve(&mut self, index: usize, address: SocketAddrV4, learn_port: u16) -> bool {
+    pub(super) fn resolve(&mut self, index: usize, address: SocketAddr, learn_port: u16) -> bool {
         let key = self.new_key();
         let peer = &mut self.list[index];
         self.by_key.remove(&peer.key);
@@ -127,20 +127,22 @@ fn is_same_except_voting(one: &Node, other: &Node) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
 
     #[test]
     fn the_indexes_follow_a_new_address() {
-        let [old, new] = [1, 2].map(|last| SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, last), 7));
+        let [old, new] = [1, 2].map(|last| SocketAddr::new(Ipv4Addr::new(10, 0, 0, last).into(), 7));
         let mut peers = Peers::default();
         peers.replace(&[1, 2].map(|number| {
-            let (id, ip, host_name) = (MemberId::from_number(number), *old.ip(), "".into());
+            let (id, ip, host_name) = (MemberId::from_number(number), Ipv4Addr::new(10, 0, 0, 1), "".into());
             Node { id, ip, rsl_port: 7, learn_port: 0, app_port: 0, host_name }
         }));
         let at = |peers: &Peers, address| peers.with_address(address).collect::<Vec<_>>();
-        assert_eq!((at(&peers, old), peers.with_ip(*new.ip())), (vec![0, 1], None));
+        assert_eq!((at(&peers, old), peers.with_ip(new.ip())), (vec![0, 1], None));
         assert!(peers.resolve(0, new, 8) && !peers.resolve(1, old, 8));
-        assert_eq!((at(&peers, old), at(&peers, new), peers.with_ip(*new.ip())), (vec![1], vec![0], Some(0)));
+        assert_eq!((at(&peers, old), at(&peers, new), peers.with_ip(new.ip())), (vec![1], vec![0], Some(0)));
         let owners = [1, 2, 3, 4].map(|key| peers.owner(Some(PeerKey(key))).is_some());
         assert_eq!(owners, [false, true, true, false]);
     }

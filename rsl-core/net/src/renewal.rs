@@ -4,7 +4,7 @@
 //! would take their leader for dead. So as soon as a secret is no longer the first, a *successor* is opened
 //! beside each outbound connection that used it. The successor takes over once the peer has answered on it.
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::connection::{Closed, Connection};
@@ -64,7 +64,7 @@ impl PacketService {
     }
 
     /// How many ends of the open connection to `address` have used an outgoing secret.
-    fn outgoing_secrets(&self, address: SocketAddrV4) -> usize {
+    fn outgoing_secrets(&self, address: SocketAddr) -> usize {
         let connection = self.outbound.get(address).and_then(|outbound| outbound.connection.as_ref());
         connection.filter(|open| !open.connecting).map_or(0, Connection::outgoing_secrets)
     }

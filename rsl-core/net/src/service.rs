@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub struct PacketService {
     pub(super) stall_timeout: Duration,
     /// The addresses to which this replica's host name resolves. See
     /// [`set_own_addresses`](Self::set_own_addresses).
-    pub(super) own_addresses: Vec<std::net::Ipv4Addr>,
+    pub(super) own_addresses: Vec<IpAddr>,
     pub(super) poller: Poller,
     pub(super) listener: Listener,
     pub(super) inbound: Inbounds,
@@ -162,7 +162,7 @@ impl PacketService {
     ///
     /// # Errors
     /// When the system does not report the address.
-    pub fn local_address(&self) -> io::Result<SocketAddrV4> {
+    pub fn local_address(&self) -> io::Result<SocketAddr> {
         self.listener.address()
     }
 
@@ -184,11 +184,11 @@ impl PacketService {
     }
 
     /// Sets the resolved address and learn port of a peer [WIRE-4] [API-94]. Unknown members are ignored.
-    pub fn set_address(&mut self, member: MemberId, address: SocketAddrV4, learn_port: u16) {
+    pub fn set_address(&mut self, member: MemberId, address: SocketAddr, learn_port: u16) {
         let Some(index) = self.peers.index_of(member) else { return };
         let old = self.peers[index].address();
         if self.peers.resolve(index, address, learn_port) {
-            tracing::info!(peer = %member, address = %crate::address::real(address), "the address of a peer was resolved");
+            tracing::info!(peer = %member, %address, "the address of a peer was resolved");
             if let Some(old) = old {
                 self.forget_if_unused(old);
             }
@@ -259,8 +259,8 @@ impl PacketService {
     }
 
     /// The peer with this learn address.
-    pub fn member_at(&self, learn: SocketAddrV4) -> Option<MemberId> {
-        let has_address = |peer: &&Peer| SocketAddrV4::new(peer.ip(), peer.learn_port()) == learn;
+    pub fn member_at(&self, learn: SocketAddr) -> Option<MemberId> {
+        let has_address = |peer: &&Peer| SocketAddr::new(peer.ip(), peer.learn_port()) == learn;
         self.peers.iter().find(has_address).map(|peer| peer.node.id)
     }
 
@@ -272,7 +272,7 @@ impl PacketService {
 
     /// Returns the peers that have connected from an unexpected address since the last call, each with that
     /// address [HARD-104].
-    pub fn take_elsewhere(&mut self) -> BTreeMap<MemberId, Ipv4Addr> {
+    pub fn take_elsewhere(&mut self) -> BTreeMap<MemberId, IpAddr> {
         self.reception.take_unexpected_sources()
     }
 
@@ -375,7 +375,7 @@ impl PacketService {
         self.connections().map(Connection::socket_options).collect()
     }
 
-    pub(super) fn is_peer(&self, ip: Ipv4Addr) -> bool {
+    pub(super) fn is_peer(&self, ip: IpAddr) -> bool {
         self.peers.with_ip(ip).is_some()
     }
 }

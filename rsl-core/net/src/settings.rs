@@ -1,6 +1,6 @@
 //! The validated settings of the packet service.
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::socket::BindRetry;
@@ -11,7 +11,7 @@ use crate::wire::packet_limit;
 pub struct NetSettings {
     /// The replica's own address and packet port. 0.0.0.0 means to listen on all addresses and to leave
     /// outbound connections unbound [WIRE-2] [WIRE-3].
-    pub address: SocketAddrV4,
+    pub address: SocketAddr,
     /// The size limit for received packets, in bytes; see [`packet_limit`]. Legacy: m_maxMessageSizeMB.
     pub packet_limit: u64,
     /// Packets larger than this many bytes are reported, but still processed [WIRE-51]. Legacy:
@@ -37,7 +37,7 @@ pub struct NetSettings {
 impl NetSettings {
     /// Creates settings for `address` with the legacy library's defaults.
     #[must_use]
-    pub fn new(address: SocketAddrV4) -> NetSettings {
+    pub fn new(address: SocketAddr) -> NetSettings {
         let packet_limit = packet_limit(100);
         NetSettings {
             address,

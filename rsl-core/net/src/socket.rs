@@ -2,13 +2,12 @@
 //! is retried if it fails.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
-use crate::address::{real, real_ip};
 use crate::limits;
 use crate::types::{Instant, LogLimit};
 
@@ -143,7 +142,7 @@ pub(super) enum Service {
 /// restarted replica to listen while old connections are in TIME_WAIT, which Windows allows without the
 /// option. On Windows the option is not set, because it would let another process take the port [WIRE-15].
 pub(super) fn listen(
-    address: SocketAddrV4,
+    address: SocketAddr,
     service: Service,
     retry: BindRetry,
     stop: &AtomicBool,
@@ -160,7 +159,7 @@ pub(super) fn listen(
             Err(error) if attempt >= retry.attempts || stop.load(Ordering::Relaxed) => return Err(error),
             Err(error) => {
                 if log_limit.allows(Instant(0) + started.elapsed(), ()).is_some() {
-                    tracing::warn!(address = %real(address), attempt, of = retry.attempts, %error, "cannot listen, trying again");
+                    tracing::warn!(%address, attempt, of = retry.attempts, %error, "cannot listen, trying again");
                 }
             }
         }
@@ -174,8 +173,7 @@ pub(super) fn listen(
     }
 }
 
-fn try_listen(address: SocketAddrV4, service: Service) -> io::Result<TcpListener> {
-    let address = real(address);
+fn try_listen(address: SocketAddr, service: Service) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     if address.is_ipv6() {
         socket.set_only_v6(false)?;
@@ -194,15 +192,13 @@ fn try_listen(address: SocketAddrV4, service: Service) -> io::Result<TcpListener
 
 /// Starts a connection from `local` (any port) to `remote`. It is complete when the socket becomes
 /// writable [WIRE-3] [PROTO-39] [HARD-20].
-pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpStream> {
-    let local = real(SocketAddrV4::new(local, 0));
-    let remote = real(remote);
+pub(super) fn connect(local: IpAddr, remote: SocketAddr) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(remote), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_tcp_nodelay(true)?;
     socket.set_nonblocking(true)?;
     // A socket cannot have a source address of the other IP version. The system then chooses one.
     if local.is_ipv6() == remote.is_ipv6() {
-        socket.bind(&local.into())?;
+        socket.bind(&SocketAddr::new(local, 0).into())?;
     }
     match socket.connect(&remote.into()) {
         Ok(()) => {}
@@ -215,9 +211,8 @@ pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpSt
 /// Selects the source address for a connection to `remote`, or returns `None` to let the system choose.
 /// `listed` holds the addresses of this replica's host name. Peers accept only these source addresses, even
 /// if the replica listens on all addresses.
-pub(super) fn listed_source(listed: &[Ipv4Addr], remote: SocketAddrV4) -> Option<Ipv4Addr> {
-    let first = real_ip(*listed.first()?);
-    let remote = real(remote);
+pub(super) fn listed_source(listed: &[IpAddr], remote: SocketAddr) -> Option<IpAddr> {
+    let first = listed.first()?;
     let any: IpAddr =
         if first.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
     // Connecting a UDP socket sends no packet, but reveals which source address the system would use.
@@ -225,10 +220,10 @@ pub(super) fn listed_source(listed: &[Ipv4Addr], remote: SocketAddrV4) -> Option
         UdpSocket::bind((from, 0)).and_then(|socket| socket.connect(remote).and(socket.local_addr())).ok()
     };
     let usual = source(any)?.ip();
-    if listed.iter().any(|ip| real_ip(*ip) == usual) {
+    if listed.contains(&usual) {
         return None;
     }
-    let fits = |ip: &Ipv4Addr| is_as_near(real_ip(*ip), usual, remote.ip()) && source(real_ip(*ip)).is_some();
+    let fits = |ip: &IpAddr| is_as_near(*ip, usual, remote.ip()) && source(*ip).is_some();
     listed.iter().copied().find(fits)
 }
 

@@ -2,7 +2,7 @@
 //! settings change.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::connection::{Closed, Connection};
@@ -20,7 +20,7 @@ pub(super) struct TlsState {
     tls: Tls,
     /// The TLS settings against which the open connections were last checked.
     checked_mode: Arc<Mode>,
-    errors: LogLimit<Ipv4Addr>,
+    errors: LogLimit<IpAddr>,
 }
 
 impl TlsState {
@@ -33,9 +33,9 @@ impl TlsState {
     }
 
     /// Reports to the operator that there is no TLS connection to a peer.
-    pub(super) fn report(&mut self, now: Instant, peer: SocketAddrV4, error: &io::Error) {
-        if let Some(left_out) = self.errors.allows(now, *peer.ip()) {
-            tracing::error!(peer = %crate::address::real(peer), %error, left_out, "no TLS connection");
+    pub(super) fn report(&mut self, now: Instant, peer: SocketAddr, error: &io::Error) {
+        if let Some(left_out) = self.errors.allows(now, peer.ip()) {
+            tracing::error!(%peer, %error, left_out, "no TLS connection");
         }
     }
 }

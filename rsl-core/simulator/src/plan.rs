@@ -12,7 +12,7 @@ mod sites;
 mod slips;
 mod swarm;
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -476,11 +476,12 @@ pub(super) fn node_of(member: MemberId) -> Option<usize> {
 }
 
 /// The address of a node's learn port.
-pub(super) fn address(node: usize) -> SocketAddrV4 {
-    SocketAddrV4::new(ip(node), LEARN_PORT)
+pub(super) fn address(node: usize) -> SocketAddr {
+    SocketAddr::new(ip(node).into(), LEARN_PORT)
 }
 
-pub(super) fn node_at(address: SocketAddrV4) -> usize {
+pub(super) fn node_at(address: SocketAddr) -> usize {
+    let SocketAddr::V4(address) = address else { panic!("no node is at {address}") };
     usize::from(address.ip().octets()[3]).saturating_sub(1)
 }
 

@@ -1,43 +1,18 @@
 //! The settings that say where a replica listens: for the other members, and for operators.
 
 use std::ffi::OsStr;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use super::forms::Address;
 use super::value::{Value, ValueError, refuse_quotes};
 use super::{Config, Setup};
-use crate::net::address::{real_ip, stand_in};
-use crate::types::{MemberId, MemberSet, Node};
-
-/// Removes the placeholder IPv4 addresses that represent IPv6 addresses, so that the members can be stored or
-/// sent. Such a placeholder is valid only in this process. `members` can contain one if the application has
-/// resolved the host names itself.
-pub(crate) fn without_stand_ins(mut members: MemberSet) -> MemberSet {
-    for node in &mut members.nodes {
-        let IpAddr::V6(address) = real_ip(node.ip) else { continue };
-        node.ip = Ipv4Addr::UNSPECIFIED;
-        if node.host().is_empty() {
-            // Store the IPv6 address as the host name, because the member would otherwise have no address at
-            // all. Keep the suffix that marks a non-voting member.
-            node.host_name = [address.to_string().as_bytes(), &node.host_name].concat().into();
-        }
-    }
-    members
-}
-
-/// Like [`Node::is_beyond_loopback`], for a node whose IP address may be the placeholder of an IPv6 address.
-pub(crate) fn is_beyond_loopback(node: &Node) -> bool {
-    match real_ip(node.ip) {
-        IpAddr::V4(_) => node.is_beyond_loopback(),
-        ip @ IpAddr::V6(_) => !is_loopback(ip),
-    }
-}
+use crate::types::{MemberId, Node};
 
 /// The IP address of `node`, if it is known without a look-up.
 fn listed_ip(node: &Node) -> Option<IpAddr> {
     if !node.ip.is_unspecified() {
-        return Some(real_ip(node.ip));
+        return Some(node.ip.into());
     }
     if is_localhost(node) {
         return Some(Ipv4Addr::LOCALHOST.into());
@@ -47,10 +22,6 @@ fn listed_ip(node: &Node) -> Option<IpAddr> {
 
 fn is_localhost(node: &Node) -> bool {
     node.host().eq_ignore_ascii_case(b"localhost")
-}
-
-const fn is_loopback(ip: IpAddr) -> bool {
-    ip.to_canonical().is_loopback()
 }
 
 /// Where a replica listens. Port 0 stands for the port in the member's address.
@@ -125,18 +96,18 @@ impl Setup {
 
     /// Returns the listening addresses of the packet port and the learn port. If the setting `listen`
     /// overrides the packet port, the learn port is shifted by the same offset.
-    pub(crate) fn listeners(&self) -> [SocketAddrV4; 2] {
+    pub(crate) fn listeners(&self) -> [SocketAddr; 2] {
         let shift = match self.config.listen {
             Some(Listen(address)) if address.port() != 0 => address.port().wrapping_sub(self.node.rsl_port),
             Some(_) | None => 0,
         };
         let ports = [self.node.rsl_port, self.node.effective_learn_port()];
-        ports.map(|port| SocketAddrV4::new(stand_in(self.local_ip()), port.wrapping_add(shift)))
+        ports.map(|port| SocketAddr::new(self.local_ip(), port.wrapping_add(shift)))
     }
 
     /// Whether other machines may reach the address that the replica listens on.
     pub(crate) fn binds_beyond_loopback(&self) -> bool {
-        !is_loopback(real_ip(stand_in(self.local_ip())))
+        !self.local_ip().is_loopback()
     }
 
     /// Whether nothing but loopback protects a new service, whose ports are then only for its own user
@@ -158,7 +129,7 @@ impl Config {
     /// The address that the replica of `node` listens on.
     pub(crate) fn local_ip(&self, node: &Node) -> IpAddr {
         if let Some(Listen(address)) = self.listen {
-            return address.ip();
+            return address.ip().to_canonical();
         }
         if self.listen_on_all {
             return Ipv4Addr::UNSPECIFIED.into();
@@ -169,7 +140,7 @@ impl Config {
 
         // The legacy library listens on all addresses if a member has only a host name.
         match listed_ip(node) {
-            Some(ip) if ip.is_ipv6() || (is_loopback(ip) && self.is_new_service) => ip,
+            Some(ip) if ip.is_ipv6() || (ip.is_loopback() && self.is_new_service) => ip.to_canonical(),
             Some(ip) if is_localhost(node) && !self.legacy_main_thread => ip,
             Some(_) | None => Ipv4Addr::UNSPECIFIED.into(),
         }
@@ -190,9 +161,8 @@ impl Value for MemberId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::address::real;
     use crate::settings::Config;
-    use crate::types::{Node, ProtocolVersion};
+    use crate::types::{MemberSet, Node, ProtocolVersion};
 
     #[test]
     fn a_replica_listens_where_its_name_or_the_setting_says() {
@@ -208,13 +178,16 @@ mod tests {
             };
             let setup = Setup::new(Config::builder("d").build().unwrap(), ProtocolVersion::V6, node);
             let setup = setup.set("listen", listen).unwrap();
-            let [packets, learn] = setup.listeners().map(real);
+            let [packets, learn] = setup.listeners();
             format!("{packets} {}{}", learn.port(), if setup.is_exposed() { " exposed" } else { "" })
         };
         assert_eq!(listens([10, 0, 0, 1], "localhost", ""), "10.0.0.1:4000 4005");
         assert_eq!(listens([0; 4], "LocalHost", ""), "127.0.0.1:4000 4005");
         assert_eq!(listens([0; 4], "a.example", ""), "0.0.0.0:4000 4005 exposed");
         assert_eq!(listens([0; 4], "fd00::1#non-voting", ""), "[fd00::1]:4000 4005");
+        assert_eq!(listens([0; 4], "::ffff:10.0.0.1", ""), "10.0.0.1:4000 4005");
+        assert_eq!(listens([0; 4], "a.example", "::ffff:10.0.0.1"), "10.0.0.1:4000 4005");
+        assert_eq!(listens([0; 4], "a.example", "[fd00::1%2]:4000"), "[fd00::1]:4000 4005");
         assert_eq!(listens([0; 4], "a.example", "[::]"), "[::]:4000 4005");
         assert_eq!(listens([10, 0, 0, 1], "", " 0.0.0.0:5000 "), "0.0.0.0:5000 5005");
         assert_eq!(listens([10, 0, 0, 1], "", "LocalHost:5000"), "127.0.0.1:5000 5005");
@@ -242,12 +215,12 @@ mod tests {
             "[::ffff:127.0.0.1]:1",
             "0.0.0.0:1/127.0.0.2",
         ] {
-            assert!(!is_beyond_loopback(&node(near)), "{near}");
+            assert!(!node(near).is_beyond_loopback(), "{near}");
             let setup = ported(near).legacy_main_thread(true).with_new_service_defaults();
             assert!(!setup.binds_beyond_loopback(), "{near}");
         }
         for far in ["10.0.0.1:1/localhost", "localhost.example:1", "127.1:1", "[fd00::1]:1", "0.0.0.0:1"] {
-            assert!(is_beyond_loopback(&node(far)) && ported(far).binds_beyond_loopback(), "{far}");
+            assert!(node(far).is_beyond_loopback() && ported(far).binds_beyond_loopback(), "{far}");
         }
     }
 

@@ -21,7 +21,7 @@ mod wall_clock;
 
 use std::ffi::OsStr;
 
-pub(crate) use addresses::{Admin, without_stand_ins};
+pub(crate) use addresses::Admin;
 pub use config::{ConfigBuilder, ConfigError};
 #[doc(hidden)]
 pub use environment::unknown_variables;

@@ -5,7 +5,6 @@ use std::net::Ipv4Addr;
 use rsl_core_system::owners;
 
 use super::{Config, ConfigError, FinishUpgrades, Setup};
-use crate::net::address::real;
 
 impl Setup {
     /// Applies the environment, sets TLS up, and derives the values that depend on the process.
@@ -43,7 +42,7 @@ impl Setup {
         }
         if self.config.is_new_service && self.binds_beyond_loopback() && !self.config.trust_network {
             let [packet_address, _] = self.listeners();
-            return Err(ConfigError::OpenToStrangers(real(packet_address)));
+            return Err(ConfigError::OpenToStrangers(packet_address));
         }
         Ok(())
     }

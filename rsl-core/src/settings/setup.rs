@@ -6,7 +6,6 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::addresses::is_beyond_loopback;
 use super::environment::Environment;
 use super::new_service::FAST_DEFAULTS;
 use super::value::is_blank;
@@ -153,7 +152,7 @@ impl Setup {
         self.config.is_new_service = true;
         // Most forms of the legacy `Init` in C# listen on all addresses, whether or not the program has asked
         // for that. A member on loopback has no use for it.
-        if !is_beyond_loopback(&self.node) {
+        if !self.node.is_beyond_loopback() {
             self.config.listen_on_all = false;
         }
         self
@@ -203,7 +202,7 @@ impl Setup {
     /// contains a configuration [API-48].
     #[must_use]
     pub fn members(mut self, members: MemberSet) -> Setup {
-        self.members = Some(super::without_stand_ins(members));
+        self.members = Some(members);
         self
     }
 

@@ -5,7 +5,7 @@
 //! same state.
 
 use std::io::{self, Read};
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 
 use super::checkpoint_reader::read_header;
@@ -30,7 +30,8 @@ const BLOCK_CHECKSUM_SIZE: u64 = 8;
 /// A checkpoint that was copied only in part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartialCopy {
-    /// The learn port that the checkpoint comes from.
+    /// The learn port that the checkpoint comes from. The file's name has room only for IPv4, so the IP
+    /// address of an IPv6 source is 0.0.0.0.
     pub source: SocketAddrV4,
     /// The decree of the checkpoint.
     pub decree: Decree,
@@ -118,10 +119,14 @@ impl Directory {
     /// Like [`copy_checkpoint`](super::copy_checkpoint).
     pub fn copy_resumably(
         &self,
-        source: SocketAddrV4,
+        source: SocketAddr,
         request: CopyRequest,
         stream: &mut dyn Read,
     ) -> Result<CheckpointInfo, PublishError> {
+        let source = match source {
+            SocketAddr::V4(source) => source,
+            SocketAddr::V6(source) => SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, source.port()),
+        };
         let mut first = Vec::new();
         stream.take(MAGIC.len() as u64).read_to_end(&mut first)?;
         if first != MAGIC {

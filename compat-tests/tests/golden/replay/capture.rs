@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::Cursor;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -31,8 +31,8 @@ struct Connection {
     opened: f64,
     /// When the first side closed it.
     closed: f64,
-    client: SocketAddrV4,
-    server: SocketAddrV4,
+    client: SocketAddr,
+    server: SocketAddr,
     /// Who connected; unknown when nothing readable was said.
     client_id: String,
     server_id: String,
@@ -47,13 +47,13 @@ struct Connection {
 #[derive(Clone, Debug)]
 pub(crate) enum What {
     /// It received a message.
-    Received { connection: u64, address: SocketAddrV4, opened_here: bool, learn: bool, message: Message },
+    Received { connection: u64, address: SocketAddr, opened_here: bool, learn: bool, message: Message },
     /// It answered on a connection somebody else opened.
     Answered { connection: u64, message: Message },
     /// It said something on a connection of its own.
     Sent { connection: u64, to: MemberId, message: Message },
     /// It fetched something from a learn port, and got this.
-    Fetched { from: SocketAddrV4, request: Message, stream: Bytes },
+    Fetched { from: SocketAddr, request: Message, stream: Bytes },
 }
 
 #[derive(Clone, Debug)]

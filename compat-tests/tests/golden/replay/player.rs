@@ -538,7 +538,7 @@ impl<C: Consensus> Replay<'_, C> {
 
     fn fetched(
         &mut self,
-        from: std::net::SocketAddrV4,
+        from: std::net::SocketAddr,
         request: &Message,
         stream: &Bytes,
     ) -> Result<(), String> {

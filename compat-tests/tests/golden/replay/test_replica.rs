@@ -1,7 +1,7 @@
 //! A replica around a consensus core: disk in memory, the host's state machine, a clock that moves when told.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const MAX_SPINS: u32 = 1_000;
 /// A transfer the core has asked for.
 pub(crate) struct Fetch {
     pub(crate) id: FetchId,
-    pub(crate) from: SocketAddrV4,
+    pub(crate) from: SocketAddr,
     pub(crate) request: Message,
     pub(crate) kind: FetchKind,
 }
@@ -212,7 +212,7 @@ impl<C: Consensus> TestReplica<C> {
         let nodes = self.members.nodes.iter().filter(|node| node.id != self.member);
         nodes
             .map(|node| PeerLink {
-                ip: node.ip,
+                ip: node.ip.into(),
                 learn_port: node.effective_learn_port(),
                 member: node.id,
                 connected: true,

@@ -122,7 +122,7 @@ fn check_tls(member: &Member, tls: &Tls) -> Result<(), String> {
     let timeouts = LearnTimeouts { connect: TLS_TIMEOUT, send: TLS_TIMEOUT, receive: TLS_TIMEOUT };
     let begun = Instant::now();
     loop {
-        match status_with(member.learn_address(), &query, timeouts, tls) {
+        match status_with(member.learn_address().into(), &query, timeouts, tls) {
             Ok(_) => return Ok(()),
             // Its learn port may open a moment after READY.
             Err(_) if begun.elapsed() < TLS_TIMEOUT => std::thread::sleep(STEP_POLL_INTERVAL),

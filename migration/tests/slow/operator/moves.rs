@@ -31,7 +31,8 @@ fn a_member_is_moved_from_its_new_machine() {
         let node = moved.node().unwrap();
         let unordered = Request::OwnMove { sender: node.id, moved: node };
         let plain = rsl_core::replica::Tls::plain();
-        admin::ask(Way::Port(set.members[0].learn_address(), &plain), &unordered, ANSWER_TIMEOUT).unwrap();
+        admin::ask(Way::Port(set.members[0].learn_address().into(), &plain), &unordered, ANSWER_TIMEOUT)
+            .unwrap();
         set.logs(&["administration refused", "confirms that an operator has ordered the move"]);
 
         rsl(&["member", command, text(&set.dir(2)), &format!("{others}{moved}"), "--timeout=1m"]).unwrap();

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, ErrorKind, Read as _, Write};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,7 +34,7 @@ fn backup() -> Vec<u8> {
 struct Source;
 
 impl LearnSource for Source {
-    fn status(&self, _: &Header, _: SocketAddrV4) -> Option<Bytes> {
+    fn status(&self, _: &Header, _: SocketAddr) -> Option<Bytes> {
         None
     }
 

@@ -2,7 +2,7 @@
 //! status messages. Then each sends a first packet, the *greeting*, over the lane.
 
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ impl PacketService {
                     now,
                 )
             };
-            match lanes.open(*self.settings.address.ip(), connection).and_then(attach) {
+            match lanes.open(self.settings.address.ip(), connection).and_then(attach) {
                 Ok(lane) => {
                     // The offer is another greeting over TCP, which carries the address of the lane.
                     let offer = greeting.announcement.with_lane(Some(lane.address()));
@@ -149,7 +149,7 @@ impl PacketService {
                 now,
             )
         };
-        match lanes.open(*self.settings.address.ip(), connection).and_then(attach) {
+        match lanes.open(self.settings.address.ip(), connection).and_then(attach) {
             Ok(lane) => {
                 connection.lane_answer = Some(lane.address());
                 connection.lane = Some(lane);
@@ -178,7 +178,7 @@ impl PacketService {
     }
 
     /// Logs why the packets to `address` go over the TCP connection instead of a lane.
-    fn warn_no_lane(&mut self, now: Instant, address: SocketAddrV4, error: &io::Error) {
+    fn warn_no_lane(&mut self, now: Instant, address: SocketAddr, error: &io::Error) {
         if let Some(left_out) = self.lanes.errors.allows(now, ()) {
             tracing::warn!(%address, %error, left_out, "no lane to a peer: its packets go over TCP");
         }
@@ -197,8 +197,8 @@ impl PacketService {
     /// Returns the provider of lanes (faster paths, such as RDMA) for a transfer from the peer whose learn
     /// port is `learn`. Returns `None` unless the packet connection to that peer has a lane. A lane that is
     /// still in its handshake counts too, because a replica fetches the most data right after it starts.
-    pub fn lanes_to(&self, learn: SocketAddrV4) -> Option<Arc<dyn Lanes>> {
-        let peer = self.peers.iter().find(|peer| SocketAddrV4::new(peer.ip(), peer.learn_port()) == learn)?;
+    pub fn lanes_to(&self, learn: SocketAddr) -> Option<Arc<dyn Lanes>> {
+        let peer = self.peers.iter().find(|peer| SocketAddr::new(peer.ip(), peer.learn_port()) == learn)?;
         let connection = self.outbound.get(peer.address()?)?.connection.as_ref()?;
         let Some(LaneKind::Given(lanes)) = &self.lanes.kind else { return None };
         connection.lane.is_some().then(|| Arc::clone(lanes))

@@ -2,7 +2,7 @@
 //! process.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{Lane, Lanes};
@@ -45,7 +45,7 @@ impl LaneKind {
     }
 
     /// Creates the local end of a lane for `connection`. `local` is this replica's address.
-    pub(super) fn open(&self, local: Ipv4Addr, connection: &Connection) -> io::Result<Box<dyn Lane>> {
+    pub(super) fn open(&self, local: IpAddr, connection: &Connection) -> io::Result<Box<dyn Lane>> {
         match self {
             LaneKind::Given(lanes) => lanes.open(),
             LaneKind::Trunks(access) if connection.direction == Direction::Outbound => {

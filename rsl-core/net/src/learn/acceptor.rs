@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
-use std::net::{Ipv4Addr, Shutdown, SocketAddrV4};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -42,7 +42,7 @@ struct Client {
     stream: TcpStream,
     /// The TLS session, or `None` if the connection is unencrypted.
     tls: Option<Session>,
-    remote: SocketAddrV4,
+    remote: SocketAddr,
     accepted_at: Instant,
     received: Vec<u8>,
     request: Option<Request>,
@@ -61,7 +61,7 @@ impl Client {
     }
 
     /// Reads as much of the request as has arrived.
-    fn read(&mut self, members: &[(MemberId, Ipv4Addr)]) -> Result<(), Closed> {
+    fn read(&mut self, members: &[(MemberId, IpAddr)]) -> Result<(), Closed> {
         let mut buffer = [0; learn::MAX_REQUEST as usize];
         while self.request.is_none() {
             let read = match &mut self.tls {
@@ -87,7 +87,7 @@ impl Client {
     }
 
     /// Sets `request` if the received bytes hold a complete one.
-    fn decode_request(&mut self, members: &[(MemberId, Ipv4Addr)]) -> Result<(), Closed> {
+    fn decode_request(&mut self, members: &[(MemberId, IpAddr)]) -> Result<(), Closed> {
         // The first bytes tell a tool's request from a replica's message.
         let Some(prefix) = self.received.first_chunk::<PREFIX_SIZE>() else { return Ok(()) };
         if admin::MAGIC.starts_with(prefix) {
@@ -131,7 +131,7 @@ pub(super) struct Acceptor {
     is_pausing: bool,
     closed_connections: ClosedConnections,
     thread_errors: LogLimit,
-    tls_errors: LogLimit<Ipv4Addr>,
+    tls_errors: LogLimit<IpAddr>,
 }
 
 impl Acceptor {
@@ -164,7 +164,7 @@ impl Acceptor {
         })
     }
 
-    pub(super) fn address(&self) -> io::Result<SocketAddrV4> {
+    pub(super) fn address(&self) -> io::Result<SocketAddr> {
         self.listener.address()
     }
 
@@ -231,7 +231,7 @@ impl Acceptor {
             .min()
     }
 
-    fn accept(&mut self, now: Instant, members: &[(MemberId, Ipv4Addr)]) {
+    fn accept(&mut self, now: Instant, members: &[(MemberId, IpAddr)]) {
         for _ in 0..ACCEPT_BUDGET {
             match self.listener.accept(now, &self.poller) {
                 Ok(Some((stream, remote))) => self.admit(now, stream, remote, members),
@@ -250,16 +250,10 @@ impl Acceptor {
     }
 
     /// Adds a connection if its request comes from a member, or if the limits for non-members allow it.
-    fn admit(
-        &mut self,
-        now: Instant,
-        stream: TcpStream,
-        remote: SocketAddrV4,
-        members: &[(MemberId, Ipv4Addr)],
-    ) {
+    fn admit(&mut self, now: Instant, stream: TcpStream, remote: SocketAddr, members: &[(MemberId, IpAddr)]) {
         let are_descriptors_scarce = limits::is_scarce(&stream);
-        let is_peer = |ip: Ipv4Addr| members.iter().any(|(_, address)| *address == ip);
-        let is_member = is_peer(*remote.ip());
+        let is_peer = |ip: IpAddr| members.iter().any(|(_, address)| *address == ip);
+        let is_member = is_peer(remote.ip());
         let tls = match Session::server(&self.source.tls()) {
             Ok(tls) => tls,
             Err(error) => return self.log_closed(now, remote, &Closed::Tls(error)),
@@ -283,7 +277,7 @@ impl Acceptor {
         let is_exempt_from_limits = client.has_member_request() && !is_full;
         if !is_exempt_from_limits {
             match connection_limits::decide_on_accept(
-                *remote.ip(),
+                remote.ip(),
                 &self.open_connections(),
                 is_peer,
                 is_full,
@@ -292,7 +286,7 @@ impl Acceptor {
                 AcceptDecision::Accept => {}
                 AcceptDecision::Replace(token) => self.close_client(now, token, CloseReason::Surplus),
                 AcceptDecision::Refuse => {
-                    return self.closed_connections.count(now, *remote.ip(), CloseReason::Surplus);
+                    return self.closed_connections.count(now, remote.ip(), CloseReason::Surplus);
                 }
             }
         }
@@ -306,7 +300,7 @@ impl Acceptor {
     fn open_connections(&self) -> Vec<OpenConnection> {
         let describe = |(&token, client): (&usize, &Client)| OpenConnection {
             token,
-            from: *client.remote.ip(),
+            from: client.remote.ip(),
             is_member: client.has_member_request(),
             has_sent_packet: client.request.is_some(),
             last_active: client.accepted_at,
@@ -314,7 +308,7 @@ impl Acceptor {
         self.clients.iter().map(describe).collect()
     }
 
-    fn read(&mut self, now: Instant, token: usize, members: &[(MemberId, Ipv4Addr)]) {
+    fn read(&mut self, now: Instant, token: usize, members: &[(MemberId, IpAddr)]) {
         let Some(client) = self.clients.get_mut(&token) else { return };
         if let Err(error) = client.read(members) {
             let remote = client.remote;
@@ -325,11 +319,11 @@ impl Acceptor {
 
     /// Logs a connection whose request could not be read. A failed TLS handshake is logged at error
     /// level [TLS-31].
-    fn log_closed(&mut self, now: Instant, remote: SocketAddrV4, reason: &Closed) {
+    fn log_closed(&mut self, now: Instant, remote: SocketAddr, reason: &Closed) {
         if matches!(reason, Closed::Tls(_))
-            && let Some(left_out) = self.tls_errors.allows(now, *remote.ip())
+            && let Some(left_out) = self.tls_errors.allows(now, remote.ip())
         {
-            tracing::error!(remote = %crate::address::real(remote), %reason, left_out, "no TLS connection to the learn port");
+            tracing::error!(%remote, %reason, left_out, "no TLS connection to the learn port");
         } else {
             tracing::debug!(%remote, %reason, "learn connection closed");
         }
@@ -337,7 +331,7 @@ impl Acceptor {
 
     fn close_client(&mut self, now: Instant, token: usize, why: CloseReason) {
         if let Some(client) = self.clients.remove(&token) {
-            self.closed_connections.count(now, *client.remote.ip(), why);
+            self.closed_connections.count(now, client.remote.ip(), why);
         }
     }
 

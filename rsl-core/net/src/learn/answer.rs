@@ -1,13 +1,12 @@
 //! Answers a learn request: a status, a part of the log, or a checkpoint.
 
 use std::io;
-use std::net::{Shutdown, SocketAddrV4, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use super::client::{nonzero_timeout, send};
 use super::server::{LearnSettings, LearnSource};
 use super::transfer_limit::TransferLimit;
-use crate::address::real_ip;
 use crate::admin::{Caller, Requester};
 use crate::deliver::wrong_certificate_error;
 use crate::lane::{LaneStream, Lanes};
@@ -108,7 +107,7 @@ fn require_open(stream: &TcpStream) -> io::Result<()> {
 pub(super) fn answer(
     stream: &TcpStream,
     tls: Option<&mut Session>,
-    remote: SocketAddrV4,
+    remote: SocketAddr,
     request: &Request,
     offered_lane: Option<LaneAddress>,
     settings: &LearnSettings,
@@ -130,7 +129,7 @@ pub(super) fn answer(
 /// invalid request gets an empty reply, which ends like any other.
 fn answer_member(
     mut channel: ReplyChannel<'_>,
-    remote: SocketAddrV4,
+    remote: SocketAddr,
     message: &Message,
     offered_lane: Option<LaneAddress>,
     time_limit: TransferLimit,
@@ -172,7 +171,7 @@ fn answer_member(
 }
 
 /// Whether `message` asks for votes or a checkpoint, and `source` agrees to serve them. Logs a refusal.
-fn is_fetch_to_serve(message: &Message, remote: SocketAddrV4, source: &dyn LearnSource) -> bool {
+fn is_fetch_to_serve(message: &Message, remote: SocketAddr, source: &dyn LearnSource) -> bool {
     match message {
         Message::FetchVotes(header) | Message::FetchCheckpoint(header) => {
             let is_served = source.serves(header);
@@ -200,7 +199,7 @@ fn is_fetch_to_serve(message: &Message, remote: SocketAddrV4, source: &dyn Learn
 /// Answers an administration request. `source` decides what the requester's certificate permits.
 fn answer_tool(
     mut channel: ReplyChannel<'_>,
-    remote: SocketAddrV4,
+    remote: SocketAddr,
     request: &admin::Request,
     time_limit: TransferLimit,
     source: &dyn LearnSource,
@@ -218,7 +217,7 @@ fn answer_tool(
     let certificate = channel.tls.as_ref().and_then(|tls| tls.peer_certificate());
     let credentials =
         certificate.map_or_else(|| "without TLS".to_owned(), |certificate| format!("with {certificate}"));
-    let requester = Requester { caller, name: format!("{} {credentials}", real_ip(*remote.ip())) };
+    let requester = Requester { caller, name: format!("{} {credentials}", remote.ip()) };
 
     source.administer_for(request, &requester, &mut TimedWriter::new(&mut channel, time_limit))?;
     channel.stream.shutdown(Shutdown::Write)

@@ -5,7 +5,7 @@
 //! with its own lane address, the *lane trailer*, and sends everything else over the lane.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::net::{Shutdown, SocketAddrV4, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,6 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
 use super::transfer_limit::TransferLimit;
-use crate::address::real;
 use crate::deliver::wrong_certificate_error;
 use crate::lane::{LaneStream, Lanes};
 use crate::limits;
@@ -57,10 +56,10 @@ impl Default for LearnTimeouts {
 #[non_exhaustive]
 pub enum LearnError {
     /// Connecting, sending or receiving failed or timed out.
-    #[error("learn port {}: {error}", real(*server))]
+    #[error("learn port {server}: {error}")]
     Io {
         /// The server.
-        server: SocketAddrV4,
+        server: SocketAddr,
         /// The error of the system.
         error: io::Error,
     },
@@ -68,20 +67,20 @@ pub enum LearnError {
     #[error("learn request: {0}")]
     Encode(#[from] EncodeError),
     /// The answer is not a valid message.
-    #[error("learn port {}: bad answer: {error}", real(*server))]
+    #[error("learn port {server}: bad answer: {error}")]
     Decode {
         /// The server.
-        server: SocketAddrV4,
+        server: SocketAddr,
         /// The reason.
         error: DecodeError,
     },
     /// The server closed the connection without a complete answer. It may be relinquishing
     /// leadership [WIRE-34].
-    #[error("learn port {}: no answer", real(*.0))]
-    NoAnswer(SocketAddrV4),
+    #[error("learn port {0}: no answer")]
+    NoAnswer(SocketAddr),
     /// The answer is not a StatusResponse.
-    #[error("learn port {}: unexpected answer", real(*.0))]
-    UnexpectedAnswer(SocketAddrV4),
+    #[error("learn port {0}: unexpected answer")]
+    UnexpectedAnswer(SocketAddr),
 }
 
 impl LearnError {
@@ -207,7 +206,7 @@ impl LearnStream {
 
     /// Checks that the server's TLS certificate identifies it as `member`, and returns the stream if so.
     /// Without TLS, the check always passes.
-    pub fn of_member(self, server: SocketAddrV4, member: MemberId) -> Result<LearnStream, LearnError> {
+    pub fn of_member(self, server: SocketAddr, member: MemberId) -> Result<LearnStream, LearnError> {
         if self.tls.as_ref().is_some_and(|tls| !tls.names(member)) {
             return Err(LearnError::Io { server, error: wrong_certificate_error(member) });
         }
@@ -297,7 +296,7 @@ impl Read for LearnStream {
 /// # Errors
 /// When the request cannot be encoded, or the server does not answer within the timeouts.
 pub fn open(
-    server: SocketAddrV4,
+    server: SocketAddr,
     request: &Message,
     timeouts: LearnTimeouts,
     canceller: &LearnCanceller,
@@ -310,7 +309,7 @@ pub fn open(
 /// # Errors
 /// Like [`open`].
 pub fn open_with(
-    server: SocketAddrV4,
+    server: SocketAddr,
     request: &Message,
     timeouts: LearnTimeouts,
     canceller: &LearnCanceller,
@@ -322,7 +321,7 @@ pub fn open_with(
 /// Like [`open_with`], but offers the server a lane (a faster path, such as RDMA) from `lanes`. If the server
 /// accepts, the reply arrives over that lane.
 pub fn open_through(
-    server: SocketAddrV4,
+    server: SocketAddr,
     request: &Message,
     timeouts: LearnTimeouts,
     canceller: &LearnCanceller,
@@ -334,7 +333,7 @@ pub fn open_through(
 }
 
 pub(crate) fn open_stream(
-    server: SocketAddrV4,
+    server: SocketAddr,
     mut request: Bytes,
     timeouts: LearnTimeouts,
     canceller: &LearnCanceller,
@@ -343,7 +342,7 @@ pub(crate) fn open_stream(
 ) -> io::Result<LearnStream> {
     canceller.check()?;
     let timeout = nonzero_timeout(timeouts.connect);
-    let connect = || TcpStream::connect_timeout(&crate::address::real(server), timeout);
+    let connect = || TcpStream::connect_timeout(&server, timeout);
     let stream = limits::open_reserved(connect)?;
     stream.set_write_timeout(Some(nonzero_timeout(timeouts.send)))?;
     stream.set_read_timeout(Some(nonzero_timeout(timeouts.receive)))?;
@@ -409,7 +408,7 @@ fn send_on(mut socket: impl Read + Write, tls: Option<&mut Session>, mut bytes: 
 /// # Errors
 /// When no answer arrives within the timeouts, or the answer is not a StatusResponse.
 pub fn status_announced(
-    server: SocketAddrV4,
+    server: SocketAddr,
     query: &Message,
     timeouts: LearnTimeouts,
 ) -> Result<(StatusResponse, Option<Announcement>), LearnError> {
@@ -421,7 +420,7 @@ pub fn status_announced(
 /// # Errors
 /// Like [`status_announced`].
 pub fn status_with(
-    server: SocketAddrV4,
+    server: SocketAddr,
     query: &Message,
     timeouts: LearnTimeouts,
     tls: &Tls,
@@ -429,7 +428,7 @@ pub fn status_with(
     let mut stream = open_with(server, query, timeouts, &LearnCanceller::default(), tls)?;
     let failed = |error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-            let refusal = crate::local_users::likely_refusal(crate::address::real(server));
+            let refusal = crate::local_users::likely_refusal(server);
             refusal.map_or(LearnError::NoAnswer(server), |error| LearnError::Io { server, error })
         }
         _ => LearnError::Io { server, error },
@@ -454,7 +453,7 @@ pub fn status_with(
 /// Whether `port` hangs up on a `StatusQuery` after which nothing can follow. A packet port does, because it
 /// takes the query for the beginning of a packet. A learn port answers it.
 #[must_use]
-pub fn hangs_up_on(port: SocketAddrV4, query: &Message, timeouts: LearnTimeouts) -> bool {
+pub fn hangs_up_on(port: SocketAddr, query: &Message, timeouts: LearnTimeouts) -> bool {
     open(port, query, timeouts, &LearnCanceller::default()).is_ok_and(|mut answer| {
         let is_closed = |read: io::Result<usize>| match read {
             Ok(count) => count == 0,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
-use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpStream};
+use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -32,7 +32,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct LearnSettings {
     /// The replica's own address and learn port; 0.0.0.0 means all addresses [WIRE-2].
-    pub address: SocketAddrV4,
+    pub address: SocketAddr,
     /// How many times, and at what interval, the server tries to bind its listening socket [WIRE-6].
     pub bind_retry: BindRetry,
     /// The time limit for a complete request [WIRE-41] [HARD-102]. Legacy: m_receiveTimeoutSec.
@@ -55,7 +55,7 @@ impl LearnSettings {
     /// Creates settings for `address` with the legacy library's defaults, plus limits that the legacy library
     /// lacks.
     #[must_use]
-    pub fn new(address: SocketAddrV4) -> LearnSettings {
+    pub fn new(address: SocketAddr) -> LearnSettings {
         LearnSettings {
             address,
             bind_retry: BindRetry::LEARN,
@@ -87,7 +87,7 @@ pub struct Segment {
 pub trait LearnSource: Send + Sync + 'static {
     /// Returns the `StatusResponse`, encoded in this replica's protocol version. While the replica
     /// relinquishes leadership, the result is `None` and no answer is sent [WIRE-34].
-    fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes>;
+    fn status(&self, query: &Header, from: SocketAddr) -> Option<Bytes>;
 
     /// Returns the log segments to send, from `decree` to the end of the last log file that the replica
     /// serves. They start in the oldest served file that contains `decree`. If that file has several entries
@@ -162,7 +162,7 @@ pub trait LearnSource: Send + Sync + 'static {
 
     /// Returns the members of the configuration with their addresses. Requests from these members are served
     /// first [HARD-103].
-    fn members(&self) -> Vec<(MemberId, Ipv4Addr)> {
+    fn members(&self) -> Vec<(MemberId, IpAddr)> {
         Vec::new()
     }
 
@@ -191,7 +191,7 @@ pub trait LearnSource: Send + Sync + 'static {
 /// The running server. Dropping it closes the port and all connections.
 #[derive(Debug)]
 pub struct LearnServer {
-    address: SocketAddrV4,
+    address: SocketAddr,
     shared: Arc<Shared>,
     acceptor: Accepting,
 }
@@ -295,7 +295,7 @@ impl LearnServer {
     /// Returns the address of the listener. If the configured port is 0, the result holds the port that the
     /// system has assigned.
     #[must_use]
-    pub fn local_address(&self) -> SocketAddrV4 {
+    pub fn local_address(&self) -> SocketAddr {
         self.address
     }
 

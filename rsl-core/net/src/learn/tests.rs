@@ -8,7 +8,7 @@ mod tls;
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _, Write};
-use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ use rsl_core_protocol::format::{Record, RecordStream};
 use test_support::until;
 
 fn status(
-    server: SocketAddrV4,
+    server: SocketAddr,
     query: &Message,
     timeouts: LearnTimeouts,
 ) -> Result<StatusResponse, LearnError> {
@@ -56,18 +56,18 @@ struct Source {
     logs: Vec<(u64, Vec<u8>)>,
     checkpoint: Option<(u64, Vec<u8>)>,
     silent: AtomicBool,
-    members: Vec<(MemberId, Ipv4Addr)>,
-    asked: Mutex<Vec<(Header, SocketAddrV4)>>,
+    members: Vec<(MemberId, IpAddr)>,
+    asked: Mutex<Vec<(Header, SocketAddr)>>,
 }
 
 impl LearnSource for Source {
-    fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes> {
+    fn status(&self, query: &Header, from: SocketAddr) -> Option<Bytes> {
         self.asked.lock().push((*query, from));
         (!self.silent.load(Ordering::Relaxed))
             .then(|| Message::StatusResponse(response(query)).encode().unwrap())
     }
 
-    fn members(&self) -> Vec<(MemberId, Ipv4Addr)> {
+    fn members(&self) -> Vec<(MemberId, IpAddr)> {
         self.members.clone()
     }
 
@@ -99,7 +99,7 @@ fn response(query: &Header) -> StatusResponse {
 }
 
 fn settings(last: u8) -> LearnSettings {
-    LearnSettings::new(SocketAddrV4::new(Ipv4Addr::new(127, 0, 1, last), 0))
+    LearnSettings::new(SocketAddr::new(Ipv4Addr::new(127, 0, 1, last).into(), 0))
 }
 
 fn serve(settings: LearnSettings, source: Source) -> (LearnServer, Arc<Source>) {
@@ -317,11 +317,11 @@ fn stopping_ends_every_transfer() {
 
 /// A test server that accepts one connection and passes it to `work`. No other test uses its address, so
 /// nothing listens there afterwards.
-fn fake(work: impl FnOnce(TcpStream) + Send + 'static) -> (SocketAddrV4, std::thread::JoinHandle<()>) {
+fn fake(work: impl FnOnce(TcpStream) + Send + 'static) -> (SocketAddr, std::thread::JoinHandle<()>) {
     static NEXT: AtomicU8 = AtomicU8::new(1);
     let ip = Ipv4Addr::new(127, 0, 2, NEXT.fetch_add(1, Ordering::Relaxed));
-    let listener = TcpListener::bind(SocketAddrV4::new(ip, 0)).unwrap();
-    let address = crate::address::of_socket(listener.local_addr().unwrap());
+    let listener = TcpListener::bind((ip, 0)).unwrap();
+    let address = listener.local_addr().unwrap();
     (address, std::thread::spawn(move || work(listener.accept().unwrap().0)))
 }
 
@@ -436,7 +436,7 @@ fn bad_status_answers_are_errors() {
 #[test]
 fn the_learn_port_is_not_shared() {
     let (server, source) = serve(settings(9), Source::default());
-    assert_eq!(*server.local_address().ip(), Ipv4Addr::new(127, 0, 1, 9));
+    assert_eq!(server.local_address().ip(), Ipv4Addr::new(127, 0, 1, 9));
     let mut again = settings(9);
     assert_eq!(again.bind_retry, crate::BindRetry::LEARN);
     again.address = server.local_address();

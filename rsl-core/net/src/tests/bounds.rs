@@ -13,7 +13,7 @@ fn quick(attempts: u32, pause: u64) -> BindRetry {
 fn binding_is_retried() {
     assert_eq!(BindRetry::PACKETS, quick(60, 5000));
     assert_eq!(BindRetry::LEARN, quick(120, 1000));
-    let mut settings = NetSettings::new(SocketAddrV4::new(ip(31), 0));
+    let mut settings = NetSettings::new(SocketAddr::new(ip(31), 0));
     assert_eq!(settings.bind_retry, BindRetry::PACKETS);
     let first = Host::with(settings.clone());
     settings.address = first.address();
@@ -36,7 +36,7 @@ fn the_backlog_is_long() {
     let mut host = Host::start(ip(32));
     let address = host.address().into();
     // Non-members may not open this many connections.
-    host.net.set_peers(1, &[node(2, SocketAddrV4::new(ip(1), 1))]);
+    host.net.set_peers(1, &[node(2, SocketAddr::new(ip(1), 1))]);
     let connect = |_| TcpStream::connect_timeout(&address, TEST_TIMEOUT).unwrap();
     let clients: Vec<TcpStream> = (0..400).map(connect).collect();
     host.until("all of them", |host| host.net.stats().inbound == 400);
@@ -47,10 +47,10 @@ fn the_backlog_is_long() {
 /// Address 0 means all addresses, for listening and for outbound connections [WIRE-2] [WIRE-3].
 #[test]
 fn address_zero_listens_everywhere() {
-    let mut host = Host::start(Ipv4Addr::UNSPECIFIED);
+    let mut host = Host::start(Ipv4Addr::UNSPECIFIED.into());
     let port = host.address().port();
     for last in [1, 33] {
-        let mut stream = TcpStream::connect(SocketAddrV4::new(ip(last), port)).unwrap();
+        let mut stream = TcpStream::connect(SocketAddr::new(ip(last), port)).unwrap();
         stream.write_all(&packet(&query(1))).unwrap();
     }
     host.decrees(2);
@@ -64,13 +64,13 @@ fn address_zero_listens_everywhere() {
 /// most is closed, one of a non-member before one of a peer [HARD-1].
 #[test]
 fn memory_follows_the_bytes_received() {
-    let mut settings = NetSettings::new(SocketAddrV4::new(ip(35), 0));
+    let mut settings = NetSettings::new(SocketAddr::new(ip(35), 0));
     settings.receive_memory = 1_000_000;
     let mut host = Host::with(settings);
-    let peer = SocketAddrV4::new(ip(36), 1);
+    let peer = SocketAddr::new(ip(36), 1);
     host.net.set_peers(1, &[node(2, peer)]);
     let claim = [&(100u32 << 20).to_le_bytes()[..], &[0; 16]].concat();
-    let mut open = |from: Ipv4Addr, bytes: usize| {
+    let mut open = |from: IpAddr, bytes: usize| {
         let mut stream = client_from(&host, from);
         let before = host.net.stats().bytes_received;
         stream.write_all(&claim).unwrap();
@@ -96,10 +96,10 @@ fn memory_follows_the_bytes_received() {
 /// end of many connections [HARD-1] [HARD-103].
 #[test]
 fn connections_are_bounded() {
-    let mut settings = NetSettings::new(SocketAddrV4::new(ip(37), 0));
+    let mut settings = NetSettings::new(SocketAddr::new(ip(37), 0));
     settings.max_inbound = 2;
     let mut host = Host::with(settings);
-    host.net.set_peers(1, &[node(2, SocketAddrV4::new(ip(38), 1))]);
+    host.net.set_peers(1, &[node(2, SocketAddr::new(ip(38), 1))]);
     let mut first = client(&host);
     host.until("the first", |host| host.net.stats().inbound == 1);
     let mut second = client(&host);
@@ -123,7 +123,7 @@ fn connections_are_bounded() {
 #[test]
 fn silent_and_dripping_connections_are_closed() {
     let mut host = Host::start(ip(44));
-    host.net.set_peers(1, &[node(2, SocketAddrV4::new(ip(1), 1))]);
+    host.net.set_peers(1, &[node(2, SocketAddr::new(ip(1), 1))]);
     let (mut silent, mut dripping, mut idle) = (client(&host), client(&host), client(&host));
     let bytes = packet(&query(1));
     dripping.write_all(&bytes[..30]).unwrap();
@@ -148,7 +148,7 @@ fn silent_and_dripping_connections_are_closed() {
 #[test]
 fn strangers_leave_room_for_members() {
     let mut host = Host::start(ip(45));
-    host.net.set_peers(1, &[node(2, SocketAddrV4::new(ip(46), 1))]);
+    host.net.set_peers(1, &[node(2, SocketAddr::new(ip(46), 1))]);
     let non_members: Vec<TcpStream> = (0..100).map(|_| client(&host)).collect();
     host.until("all of them", |host| host.net.stats().accepted + host.net.stats().refused == 100);
     assert_eq!(host.net.stats().inbound, 64);
@@ -162,7 +162,7 @@ fn strangers_leave_room_for_members() {
 /// processed [WIRE-50] [WIRE-51] [HARD-2].
 #[test]
 fn limits_count_the_whole_packet() {
-    let mut settings = NetSettings::new(SocketAddrV4::new(ip(39), 0));
+    let mut settings = NetSettings::new(SocketAddr::new(ip(39), 0));
     assert_eq!(settings.packet_limit, 104_858_624);
     let size = packet(&vote(1, 1000)).len() as u64;
     settings.packet_limit = size;
@@ -181,7 +181,7 @@ fn limits_count_the_whole_packet() {
 /// lowered [HARD-558].
 #[test]
 fn the_limit_can_be_raised() {
-    let mut settings = NetSettings::new(SocketAddrV4::new(ip(43), 0));
+    let mut settings = NetSettings::new(SocketAddr::new(ip(43), 0));
     let size = packet(&vote(1, 1000)).len() as u64;
     settings.packet_limit = size;
     let mut host = Host::with(settings);
@@ -249,7 +249,7 @@ fn a_busy_connection_does_not_starve_the_others() {
     host.until("the flood", |host| host.net.stats().bytes_received > 4 << 20);
     other.write_all(&packet(&query(77))).unwrap();
     // This counts the turns that did not read the connection although its bytes had arrived.
-    let (from, mut turns) = (v4(other.local_addr().unwrap()), 0);
+    let (from, mut turns) = (other.local_addr().unwrap(), 0);
     host.until("the other", |host| {
         let waits = host.net.connections().any(|connection| connection.remote == from && connection.readable);
         turns += u32::from(waits);

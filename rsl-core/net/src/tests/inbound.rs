@@ -136,7 +136,7 @@ fn an_inbound_connection_carries_every_message() {
     assert_eq!(received, all.iter().collect::<Vec<_>>());
     let origin = host.messages[0].0;
     assert_eq!(origin.direction, Direction::Inbound);
-    assert_eq!(origin.address, v4(stream.local_addr().unwrap()));
+    assert_eq!(origin.address, stream.local_addr().unwrap());
 }
 
 /// If the peer closes its direction, both directions end. Unwritten answers are
@@ -213,7 +213,7 @@ fn the_older_connection_of_an_address_wins() {
     let mut old = client(&host);
     old.write_all(&packet(&query(1))).unwrap();
     host.decrees(1);
-    let remote = v4(old.local_addr().unwrap());
+    let remote = old.local_addr().unwrap();
     // TCP creates such a pair only if the older connection is dead without the service knowing it.
     let (other, address) = listener(ip(17));
     let mut new = TcpStream::connect(address).unwrap();
@@ -296,8 +296,8 @@ fn connections_stay_open_and_undelayed() {
 #[test]
 fn a_connection_to_itself_is_refused() {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
-    socket.bind(&SocketAddrV4::new(ip(23), 0).into()).unwrap();
-    let own = v4(socket.local_addr().unwrap().as_socket().unwrap());
+    socket.bind(&SocketAddr::new(ip(23), 0).into()).unwrap();
+    let own = socket.local_addr().unwrap().as_socket().unwrap();
     socket.connect(&own.into()).unwrap();
     socket.set_nonblocking(true).unwrap();
     let poll = mio::Poll::new().unwrap();

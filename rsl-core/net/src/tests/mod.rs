@@ -18,7 +18,7 @@ mod trunks;
 
 use std::cell::Cell;
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -39,8 +39,8 @@ const BIG: usize = 10 << 20;
 const LONGEST_STEP: Duration = Duration::from_millis(5);
 
 /// A loopback address. Every test uses a different one, so that tests can run in parallel.
-fn ip(last: u8) -> Ipv4Addr {
-    Ipv4Addr::new(127, 0, 0, last)
+fn ip(last: u8) -> IpAddr {
+    [127, 0, 0, last].into()
 }
 
 /// A packet service with a clock that tests can advance.
@@ -57,8 +57,8 @@ struct Host {
 }
 
 impl Host {
-    fn start(ip: Ipv4Addr) -> Host {
-        Host::with(NetSettings::new(SocketAddrV4::new(ip, 0)))
+    fn start(ip: IpAddr) -> Host {
+        Host::with(NetSettings::new(SocketAddr::new(ip, 0)))
     }
 
     fn with(settings: NetSettings) -> Host {
@@ -82,7 +82,7 @@ impl Host {
         Instant(0) + passed + self.skew
     }
 
-    fn address(&self) -> SocketAddrV4 {
+    fn address(&self) -> SocketAddr {
         self.net.local_address().unwrap()
     }
 
@@ -150,20 +150,22 @@ impl Host {
 }
 
 /// A socket with a small receive buffer.
-fn socket(ip: Ipv4Addr) -> socket2::Socket {
-    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+fn socket(ip: IpAddr) -> socket2::Socket {
+    let address = SocketAddr::new(ip, 0);
+    let socket =
+        socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(64 << 10).unwrap();
-    socket.bind(&SocketAddrV4::new(ip, 0).into()).unwrap();
+    socket.bind(&address.into()).unwrap();
     socket
 }
 
 /// A client of the packet port.
 fn client(host: &Host) -> TcpStream {
-    client_from(host, Ipv4Addr::LOCALHOST)
+    client_from(host, ip(1))
 }
 
 /// A client of the packet port with its own address.
-fn client_from(host: &Host, ip: Ipv4Addr) -> TcpStream {
+fn client_from(host: &Host, ip: IpAddr) -> TcpStream {
     let socket = socket(ip);
     socket.connect(&host.address().into()).unwrap();
     let stream = TcpStream::from(socket);
@@ -260,10 +262,10 @@ fn packets(messages: &[Message]) -> Vec<u8> {
     messages.iter().flat_map(|message| packet(message).to_vec()).collect()
 }
 
-fn node(number: u64, address: SocketAddrV4) -> Node {
+fn node(number: u64, address: SocketAddr) -> Node {
     Node {
         id: member(number),
-        ip: *address.ip(),
+        ip: v4(address.ip()),
         rsl_port: address.port(),
         learn_port: 0,
         app_port: 0,
@@ -271,19 +273,20 @@ fn node(number: u64, address: SocketAddrV4) -> Node {
     }
 }
 
-fn v4(address: std::net::SocketAddr) -> SocketAddrV4 {
-    crate::address::of_socket(address)
+fn v4(ip: IpAddr) -> Ipv4Addr {
+    let IpAddr::V4(ip) = ip else { panic!("{ip} is no IPv4 address") };
+    ip
 }
 
 /// An address where nothing listens until the test calls `listen` on the socket.
-fn reserved(ip: Ipv4Addr) -> (socket2::Socket, SocketAddrV4) {
+fn reserved(ip: IpAddr) -> (socket2::Socket, SocketAddr) {
     let socket = socket(ip);
-    let address = v4(socket.local_addr().unwrap().as_socket().unwrap());
+    let address = socket.local_addr().unwrap().as_socket().unwrap();
     (socket, address)
 }
 
 /// A test listener and its address.
-fn listener(ip: Ipv4Addr) -> (TcpListener, SocketAddrV4) {
+fn listener(ip: IpAddr) -> (TcpListener, SocketAddr) {
     let (socket, address) = reserved(ip);
     socket.listen(16).unwrap();
     (socket.into(), address)

@@ -101,7 +101,7 @@ impl Fixture {
     }
 
     /// A server that demands a certificate, and its address.
-    fn server(&self, ip: Ipv4Addr) -> (Program, SocketAddrV4) {
+    fn server(&self, ip: IpAddr) -> (Program, SocketAddr) {
         let (socket, address) = reserved(ip);
         drop(socket);
         let program =
@@ -154,7 +154,7 @@ fn answer() -> Message {
 }
 
 impl LearnSource for Source {
-    fn status(&self, _: &Header, _: SocketAddrV4) -> Option<Bytes> {
+    fn status(&self, _: &Header, _: SocketAddr) -> Option<Bytes> {
         Some(answer().encode().unwrap())
     }
 
@@ -176,7 +176,7 @@ impl LearnSource for Source {
 fn the_learn_port_speaks_with_openssl() {
     for (slot, key) in KEYS.into_iter().enumerate() {
         let fixture = Fixture::new(key, slot);
-        let settings = LearnSettings::new(SocketAddrV4::new(ip(66), 0));
+        let settings = LearnSettings::new(SocketAddr::new(ip(66), 0));
         let source = Arc::new(Source(fixture.ours.clone()));
         let server = LearnServer::start(settings, source, &AtomicBool::new(false)).unwrap();
         let mut client = fixture.openssl(&["s_client", "-connect", &server.local_address().to_string()]);

@@ -23,8 +23,8 @@ fn one_connection_per_address_opened_when_needed() {
     }
     host.flush();
     let mut stream = accept(&mut host, &peer);
-    let remote = v4(stream.peer_addr().unwrap());
-    assert_eq!(*remote.ip(), ip(51));
+    let remote = stream.peer_addr().unwrap();
+    assert_eq!(remote.ip(), ip(51));
     assert_ne!(remote.port(), host.address().port());
     // Two members share the address, and each gets a copy.
     let expected: Vec<u8> = sent.iter().flat_map(|m| [packet(m), packet(m)].concat()).collect();
@@ -67,7 +67,7 @@ fn a_replaced_connection_begins_with_an_empty_queue() {
     let (peer, address) = listener(ip(242));
     host.net.set_peers(1, &[node(2, address)]);
     let directory = crate::types::DirectoryId::from_bytes([7; 16]).unwrap();
-    let announcement = crate::wire::Announcement::new(1, directory, ip(241), 1, 0);
+    let announcement = crate::wire::Announcement::new(1, directory, v4(ip(241)), 1, 0);
     host.net.announce(announcement, &query(0)).unwrap();
     let (big, small) = (vote(2, BIG), vote(3, 10));
     host.send(Destination::AllPeers, &big);
@@ -106,7 +106,7 @@ fn a_greeting_alone_makes_a_link_connected_again() {
     let (peer, address) = listener(ip(244));
     host.net.set_peers(1, &[node(2, address)]);
     let directory = crate::types::DirectoryId::from_bytes([7; 16]).unwrap();
-    let announcement = crate::wire::Announcement::new(1, directory, ip(243), 1, 0);
+    let announcement = crate::wire::Announcement::new(1, directory, v4(ip(243)), 1, 0);
     host.net.announce(announcement, &query(0)).unwrap();
     host.send(Destination::AllPeers, &query(1));
     let mut old = accept(&mut host, &peer);
@@ -242,7 +242,7 @@ fn busy_and_unresolved_peers_are_left_out() {
     let mut host = Host::start(ip(61));
     let (_silent, address) = reserved(ip(62));
     let (working, other) = listener(ip(63));
-    let nowhere = node(4, SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 20000));
+    let nowhere = node(4, SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 20000));
     host.net.set_peers(1, &[node(2, address), node(3, other), nowhere]);
     for decree in 0..15 {
         host.net.send(host.now(), Destination::AllPeers, &query(decree)).unwrap();
@@ -261,8 +261,8 @@ fn busy_and_unresolved_peers_are_left_out() {
 /// out [WIRE-28].
 #[test]
 fn linked_votes_wait_behind_a_long_message_up_to_a_limit() {
-    let mut host = Host::start(Ipv4Addr::new(127, 0, 7, 40));
-    let (peer, address) = listener(Ipv4Addr::new(127, 0, 7, 41));
+    let mut host = Host::start([127, 0, 7, 40].into());
+    let (peer, address) = listener([127, 0, 7, 41].into());
     host.net.set_peers(1, &[node(2, address)]);
     host.send(Destination::AllPeers, &query(1));
     let _unread = accept(&mut host, &peer);
@@ -333,7 +333,7 @@ fn only_answers_are_taken_on_outbound_connections() {
 #[test]
 fn addresses_arrive_and_change() {
     let mut host = Host::start(ip(66));
-    host.net.set_peers(1, &[node(2, SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 20000))]);
+    host.net.set_peers(1, &[node(2, SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 20000))]);
     host.send(Destination::AllPeers, &query(1));
     assert!(health(&host).needs_resolve);
     assert_eq!(host.net.stats().requests_skipped, 1);
@@ -358,7 +358,7 @@ fn addresses_arrive_and_change() {
     assert_eq!(health(&host).consecutive_failures, 0);
     assert_eq!(host.net.deadline(), None, "the old address is forgotten");
     // An unchanged entry keeps its state when other peers are added or removed.
-    host.net.set_peers(2, &[node(5, first), node(2, SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 20000))]);
+    host.net.set_peers(2, &[node(5, first), node(2, SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 20000))]);
     assert_eq!((host.net.links()[1].ip, host.net.links()[1].learn_port), (ip(68), 7));
     assert!(host.net.links()[1].connected);
 }

@@ -25,7 +25,7 @@ impl Pair {
             let (own, peer) = if index == 0 { (1, 2) } else { (2, 1) };
             net.set_peers(1, &[node(peer, addresses[1 - index])]);
             let directory = DirectoryId::from_bytes([7; 16]).unwrap();
-            let announcement = Announcement::new(own, directory, ip(last), addresses[index].port(), 0);
+            let announcement = Announcement::new(own, directory, v4(ip(last)), addresses[index].port(), 0);
             net.announce(announcement, &Message::StatusQuery(Header { member: member(own), ..header(0) }))
                 .unwrap();
         }

@@ -1,7 +1,7 @@
 //! Stubs that replace TLS in a build without the feature `tls`. In such a build, no setting can enable TLS.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -46,7 +46,7 @@ pub(crate) enum Session {}
 
 #[rustfmt::skip]
 impl Session {
-    pub(crate) const fn client(_: &Tls, _: SocketAddrV4) -> io::Result<Option<Session>> { Ok(None) }
+    pub(crate) const fn client(_: &Tls, _: SocketAddr) -> io::Result<Option<Session>> { Ok(None) }
     pub(crate) const fn server(_: &Tls) -> io::Result<Option<Session>> { Ok(None) }
     pub(crate) const fn names(&self, _: MemberId) -> bool { match *self {} }
     pub(crate) const fn names_administrator(&self) -> bool { match *self {} }

@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -33,13 +33,13 @@ pub(crate) struct Session {
 
 impl Session {
     /// Creates the TLS session for a connection to `server`. Returns `None` if TLS is off.
-    pub(crate) fn client(tls: &Tls, server: SocketAddrV4) -> io::Result<Option<Session>> {
+    pub(crate) fn client(tls: &Tls, server: SocketAddr) -> io::Result<Option<Session>> {
         tls.watch();
         let mode = tls.mode();
         let Mode::Tls { client, .. } = &*mode else { return plain_or_refused(&mode) };
         // Use the IP address as the server name, so that no host name is sent in the handshake. The name is
         // not checked against the server's certificate [TLS-14].
-        let name = ServerName::from(crate::address::real_ip(*server.ip()));
+        let name = ServerName::from(server.ip());
         let session = ClientConnection::new(Arc::clone(client), name).map_err(io::Error::other)?;
         Ok(Some(Session::new(session.into(), tls, mode)))
     }

@@ -1,7 +1,7 @@
 //! Reads and writes the socket of a trunk, on an event loop.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(super) struct Carrier {
     id: TrunkId,
     _not_inherited: crate::descriptors::NotInherited,
     socket: TcpStream,
-    remote: SocketAddrV4,
+    remote: SocketAddr,
     readable: bool,
     writable: bool,
     /// The read buffer. Its first `filled` bytes are received but not yet processed.
@@ -46,7 +46,7 @@ impl Carrier {
         trunks: Arc<Trunks>,
         id: TrunkId,
         socket: TcpStream,
-        remote: SocketAddrV4,
+        remote: SocketAddr,
         received: &[u8],
     ) -> Carrier {
         let mut input = received.to_vec();

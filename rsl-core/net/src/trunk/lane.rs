@@ -2,7 +2,7 @@
 //! connection.
 
 use std::io::{self, IoSlice};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use mio::event::Source;
@@ -26,7 +26,7 @@ pub(super) struct TrunkLane {
     number: u64,
     /// The local and the remote address of the packet connection. They are set only at the end that offers
     /// the lane.
-    path: Option<(Ipv4Addr, SocketAddrV4)>,
+    path: Option<(IpAddr, SocketAddr)>,
 }
 
 impl TrunkLane {
@@ -34,7 +34,7 @@ impl TrunkLane {
         trunks: Arc<Trunks>,
         place: Place,
         number: u64,
-        path: Option<(Ipv4Addr, SocketAddrV4)>,
+        path: Option<(IpAddr, SocketAddr)>,
     ) -> TrunkLane {
         trunks.table.lock().add_end(number);
         TrunkLane { trunks, place, number, path }
@@ -64,7 +64,7 @@ impl Lane for TrunkLane {
         if process == self.trunks.id {
             return Err(NoLane::SameProcess.into());
         }
-        let route = Route::new(process, local, *remote.ip());
+        let route = Route::new(process, local, remote.ip());
         if let Some(trunk) = table.find_trunk(route) {
             table.connect(self.number, peer, Some(trunk));
             return Ok(());

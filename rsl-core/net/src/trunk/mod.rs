@@ -17,7 +17,7 @@ mod lane;
 mod table;
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -98,7 +98,7 @@ impl Access {
 
     /// Creates one end of a lane. The replica that offers the lane passes the local and remote address of its
     /// packet connection as `path`, so that the trunk uses the same network.
-    pub(super) fn open(&self, path: Option<(Ipv4Addr, SocketAddrV4)>) -> io::Result<Box<dyn Lane>> {
+    pub(super) fn open(&self, path: Option<(IpAddr, SocketAddr)>) -> io::Result<Box<dyn Lane>> {
         Ok(Box::new(TrunkLane::new(Arc::clone(&self.trunks), self.place.clone(), random()?, path)))
     }
 
@@ -108,7 +108,7 @@ impl Access {
     /// # Errors
     /// When `received` does not hold the number of a lane (a stream between two replicas) that waits for a
     /// trunk. This keeps strangers out, because only the member that has offered the lane knows that number.
-    pub(super) fn accept(&self, socket: TcpStream, remote: SocketAddrV4, received: &[u8]) -> io::Result<()> {
+    pub(super) fn accept(&self, socket: TcpStream, remote: SocketAddr, received: &[u8]) -> io::Result<()> {
         let (lane, after_hello) = frame::read_hello(received).ok_or(io::ErrorKind::InvalidData)?;
         let mut table = self.trunks.table.lock();
         if !table.is_waiting(lane) {

@@ -11,7 +11,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, IoSlice, Read as _};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use mio::Token;
 
@@ -55,13 +55,16 @@ impl From<NoLane> for io::Error {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Route {
     process: u64,
-    addresses: [Ipv4Addr; 2],
+    addresses: [IpAddr; 2],
 }
 
 impl Route {
-    pub(super) fn new(process: u64, local: Ipv4Addr, remote: Ipv4Addr) -> Route {
-        // All loopback addresses are one network.
-        let addresses = [local, remote].map(|ip| if ip.is_loopback() { Ipv4Addr::LOCALHOST } else { ip });
+    pub(super) fn new(process: u64, local: IpAddr, remote: IpAddr) -> Route {
+        // All loopback addresses of IPv4 are one network.
+        let addresses = [local, remote].map(|ip| match ip {
+            IpAddr::V4(ip) if ip.is_loopback() => Ipv4Addr::LOCALHOST.into(),
+            ip => ip,
+        });
         Route { process, addresses }
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -35,8 +35,8 @@ pub(super) struct Copies {
 #[derive(Debug)]
 struct Partial {
     copy: PartialCopy,
-    /// The source has answered the last attempt.
-    is_source_alive: bool,
+    /// The source, if its address is known and it has answered the last attempt.
+    live_source: Option<SocketAddr>,
 }
 
 /// The transfers of one checkpoint to other members.
@@ -76,7 +76,7 @@ pub(crate) enum CheckpointNeed {
 /// Where a partial copy has come from.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CopySource {
-    pub(crate) address: SocketAddrV4,
+    pub(crate) address: SocketAddr,
     /// The size of the whole checkpoint.
     pub(crate) size: u64,
 }
@@ -101,10 +101,12 @@ fn requested_offset(request: &Header) -> Option<u64> {
 
 impl Copies {
     pub(super) fn new(partial: Option<PartialCopy>) -> Copies {
-        Copies {
-            partial: Mutex::new(partial.map(|copy| Partial { copy, is_source_alive: true })),
-            ..Copies::default()
-        }
+        let partial = partial.map(|copy| {
+            // No host has an address in 0.0.0.0/8.
+            let is_source_known = copy.source.ip().octets()[0] != 0;
+            Partial { copy, live_source: is_source_known.then_some(copy.source.into()) }
+        });
+        Copies { partial: Mutex::new(partial), ..Copies::default() }
     }
 }
 
@@ -114,7 +116,7 @@ impl Files {
     /// Does no disk I/O.
     pub(crate) fn resume_copy(&self, request: &mut Header, need: CheckpointNeed) -> Option<CopySource> {
         let mut partial = self.copies.partial.lock();
-        let Partial { copy, is_source_alive } = partial.as_mut()?;
+        let Partial { copy, live_source } = partial.as_mut()?;
         // `RESUME_MARKER` is a text, so it does not fit into a numeric member id.
         let can_carry_marker = request.version.has_string_ids();
         if !can_carry_marker {
@@ -126,11 +128,10 @@ impl Files {
             CheckpointNeed::Requested => is_requested_checkpoint,
             CheckpointNeed::AnyAfter(decree) => copy.decree > decree,
         };
-        if is_useful && *is_source_alive {
-            // The source has to answer this attempt too, or the next one goes elsewhere.
-            *is_source_alive = false;
+        // The source has to answer this attempt too, or the next one goes elsewhere.
+        if is_useful && let Some(address) = live_source.take() {
             ask_for_remainder(request, copy);
-            return Some(CopySource { address: copy.source, size: copy.size });
+            return Some(CopySource { address, size: copy.size });
         }
         // The engine's source can continue the copy only if it offers the same checkpoint.
         if is_requested_checkpoint {
@@ -143,7 +144,7 @@ impl Files {
     /// can be resumed.
     pub fn copy_from(
         &self,
-        from: Option<SocketAddrV4>,
+        from: Option<SocketAddr>,
         (decree, size, promised): (Decree, u64, Ballot),
         source: &mut dyn io::Read,
     ) -> Result<CheckpointInfo, PublishError> {
@@ -166,7 +167,7 @@ impl Files {
     /// Copies a checkpoint, and remembers the partial copy that an interruption leaves.
     fn copy_resumably(
         &self,
-        from: SocketAddrV4,
+        from: SocketAddr,
         request: CopyRequest,
         source: &mut impl io::Read,
     ) -> Result<CheckpointInfo, PublishError> {
@@ -181,7 +182,8 @@ impl Files {
         let has_timed_out = matches!(&copied, Err(PublishError::Io(error)) if is_timeout(error));
         let partial_after = self.directory.partial_copy();
         let is_source_alive = partial_after != partial_before && !has_timed_out;
-        *self.copies.partial.lock() = partial_after.map(|copy| Partial { copy, is_source_alive });
+        let live_source = is_source_alive.then_some(from);
+        *self.copies.partial.lock() = partial_after.map(|copy| Partial { copy, live_source });
         copied
     }
 

@@ -21,6 +21,7 @@ use rsl_core_storage::{
     RestoreTarget, Retention, SAVED_BY, SaveAnswer, restore,
 };
 
+use super::copies::{CheckpointNeed, Copies};
 use super::sending::{SendError, send_checkpoint, send_log};
 use crate::files::{FileSettings, Files, StoppedTimer, check_directory};
 use crate::service_data::saved_by;
@@ -477,5 +478,32 @@ fn a_checkpoint_of_several_blocks_is_sent_from_any_offset() {
         let mut sent = Vec::new();
         send_checkpoint(&file, EARLIER, from as u64, &mut sent).unwrap();
         assert_eq!(sent, whole[from..]);
+    }
+}
+
+/// The name of the partial file has no room for an IPv6 address [XFER-55].
+#[test]
+fn a_copy_returns_to_an_ipv6_source_until_a_restart() {
+    for (source, name, is_known_after_restart) in [
+        ("10.0.0.1:4001", "Copy-10.0.0.1-4001.tmp", true),
+        ("[fd00::7]:4001", "Copy-0.0.0.0-4001.tmp", false),
+    ] {
+        let source = source.parse().unwrap();
+        let (disk, mut files) = start(Build(2));
+        files.settings.max_header = 1 << 20;
+        let whole = disk.get(&files.checkpoint_path(NEWER)).unwrap();
+        let wanted = (NEWER, whole.len() as u64, Ballot::EMPTY);
+        files.copy_from(Some(source), wanted, &mut &whole[..whole.len() - 1]).unwrap_err();
+        assert!(disk.get(&Path::new("/data/Temp").join(name)).is_some());
+
+        let resumed_at = |files: &Files| {
+            let mut request = Header::new(ProtocolVersion::V4, MemberId::EMPTY, NEWER, 1, Ballot::EMPTY);
+            let source = files.resume_copy(&mut request, CheckpointNeed::Requested);
+            assert_ne!(request.ballot, Ballot::EMPTY, "it asks only for the remainder");
+            source.map(|source| source.address)
+        };
+        assert_eq!(resumed_at(&files), Some(source));
+        files.copies = Copies::new(files.directory.partial_copy());
+        assert_eq!(resumed_at(&files), is_known_after_restart.then_some(source));
     }
 }

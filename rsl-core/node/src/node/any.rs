@@ -1,6 +1,6 @@
 //! Lets one driver run the engine's node or the legacy node. This file only forwards calls.
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -131,7 +131,7 @@ impl AnyNode {
         either!(self, node => node.questions_for(now, edit, is_forced))
     }
 
-    pub fn state_sources(&mut self, links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
+    pub fn state_sources(&mut self, links: Vec<PeerLink>) -> Vec<SocketAddr> {
         either!(self, node => node.state_sources(links))
     }
 

@@ -1,7 +1,7 @@
 //! The inputs and outputs of a node: events and actions.
 
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::{Batch, Written};
@@ -95,7 +95,7 @@ pub enum Action {
     /// A call of Bootstrap has ended.
     BootstrapEnded(BootstrapToken, BootstrapResult),
     /// Start a transfer: send the message to this learn port.
-    Fetch(FetchId, SocketAddrV4, Box<Message>, FetchKind),
+    Fetch(FetchId, SocketAddr, Box<Message>, FetchKind),
     /// Stop a transfer.
     CancelFetch(FetchId),
     /// Call [`Files::clean_up`](crate::files::Files::clean_up) in the background.

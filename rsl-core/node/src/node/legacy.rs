@@ -3,7 +3,7 @@
 
 use std::any::TypeId;
 use std::mem;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -259,7 +259,7 @@ impl LegacyNode {
         queries::questions_for(self.wanted(now), self.core_state.version, edit, is_forced)
     }
 
-    pub(super) fn state_sources(&self, links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
+    pub(super) fn state_sources(&self, links: Vec<PeerLink>) -> Vec<SocketAddr> {
         queries::learn_ports(links, self.core_state.promised.member)
     }
 

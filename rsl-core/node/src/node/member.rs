@@ -9,7 +9,7 @@
 
 use std::hint::cold_path;
 use std::mem;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -245,7 +245,7 @@ impl Member {
     fn prepare_fetch(
         &mut self,
         cx: &Context,
-        from: &mut SocketAddrV4,
+        from: &mut SocketAddr,
         request: &mut Message,
         kind: &mut FetchKind,
     ) {
@@ -533,7 +533,7 @@ impl Member {
 
     /// Removes from `links` the peers that must not be asked for a state on disk. Returns the learn ports of
     /// additional sources.
-    pub(super) fn state_sources(&mut self, cx: &Context, links: &mut Vec<PeerLink>) -> Vec<SocketAddrV4> {
+    pub(super) fn state_sources(&mut self, cx: &Context, links: &mut Vec<PeerLink>) -> Vec<SocketAddr> {
         // Ask only peers known to be in this set. Another set may have taken over a silent member's address.
         links.retain(|link| self.identity.machine.is_of_this_set(link.member));
         links.retain(|link| self.service.can_load_state_of(cx, link.member));

@@ -1,6 +1,6 @@
 //! The queries that other threads send to the event loop of a node.
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::membership::Lists;
@@ -125,7 +125,7 @@ impl ReplicaNode {
     }
 
     /// Returns the learn ports to try in the next round of attempts to copy a state on disk.
-    pub(crate) fn state_sources(&mut self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
+    pub(crate) fn state_sources(&mut self, mut links: Vec<PeerLink>) -> Vec<SocketAddr> {
         links.retain(|link| !self.cx.members.is_witness(link.member));
         let additional = self.member.state_sources(&self.cx, &mut links);
         let peers = self.learn_ports(links);
@@ -133,7 +133,7 @@ impl ReplicaNode {
     }
 
     /// The learn ports of the peers that belong to this set, the near ones first [XFER-61].
-    fn learn_ports(&self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
+    fn learn_ports(&self, mut links: Vec<PeerLink>) -> Vec<SocketAddr> {
         links.retain(|link| self.member.identity.machine.is_known(link.member));
         let (far, near) = links.into_iter().partition(|link| self.cx.core.is_far(link.member));
         [near, far].into_iter().flat_map(|links| learn_ports(links, self.cx.core.promised().member)).collect()
@@ -262,17 +262,17 @@ pub(super) fn questions_for(
 }
 
 /// The learn ports of the peers with a known address. The primary comes last, because it is the busiest.
-pub(super) fn learn_ports(mut links: Vec<PeerLink>, primary: MemberId) -> Vec<SocketAddrV4> {
+pub(super) fn learn_ports(mut links: Vec<PeerLink>, primary: MemberId) -> Vec<SocketAddr> {
     links.retain(|link| !link.ip.is_unspecified());
     links.sort_by_key(|link| link.member == primary);
-    links.iter().map(|link| SocketAddrV4::new(link.ip, link.learn_port)).collect()
+    links.iter().map(|link| SocketAddr::new(link.ip, link.learn_port)).collect()
 }
 
 pub(super) fn checkpoint_sources(
     state: &NodeState,
     own: MemberId,
     status: &Status,
-    peers: Vec<SocketAddrV4>,
+    peers: Vec<SocketAddr>,
 ) -> Sources {
     Sources {
         // With a state on disk, no peer is a source, because a peer's checkpoint only points to that peer's

@@ -67,7 +67,7 @@ impl Bootstrapping {
         let sender = message.members.get(message.header.member);
         // A member that is listed without an IP address may send from any address.
         let sent_by_member =
-            sender.is_some_and(|node| node.ip.is_unspecified() || node.ip == *from.address.ip());
+            sender.is_some_and(|node| node.ip.is_unspecified() || node.ip == from.address.ip());
         if !cx.settings.remote_bootstrap || !sent_by_member {
             out.warn_about(cx, from, message.header.member, "a Bootstrap message was ignored");
             return;

@@ -4,7 +4,7 @@
 //! ahead, and the replica fetches that member's votes or its checkpoint, which RSL calls *learning*. If
 //! nobody is ahead, the round may end in an election.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::claims::{Claim, Subject};
@@ -27,7 +27,7 @@ impl Engine {
     pub(super) fn on_status_response(&mut self, from: &Origin, response: StatusResponse) {
         let header = response.header;
         let Some(peer) = self.cx.peers.get(&header.member) else { return };
-        let learn_address = SocketAddrV4::new(*from.address.ip(), peer.learn_port());
+        let learn_address = SocketAddr::new(from.address.ip(), peer.learn_port());
         self.checkpoints.copy_wanted_checkpoint(&self.cx, &mut self.out, learn_address, &response.log);
         let source = Source { member: header.member, learn_address, log: response.log };
         if self.cx.lacks_state && self.cx.settings.is_new_service {
@@ -186,7 +186,7 @@ impl Engine {
                     self.end_learning(FetchEnd::NoUsableRecords);
                 }
                 Learned::Failed(why) => {
-                    if let Some(left_out) = self.out.may_warn(&self.cx, why, Ipv4Addr::UNSPECIFIED) {
+                    if let Some(left_out) = self.out.may_warn(&self.cx, why, Ipv4Addr::UNSPECIFIED.into()) {
                         tracing::warn!(why, left_out, "learning ends");
                     }
                     self.out.push(Effect::CancelFetch(fetch));

@@ -15,7 +15,7 @@ mod replay;
 mod turns;
 
 use std::collections::VecDeque;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::context::{Context, Role, is_due};
@@ -115,7 +115,7 @@ pub(super) struct Checkpointing {
     copy_failures: u32,
     /// The address that the last checkpoint was requested from. After a failed copy, other sources are
     /// preferred.
-    copy_source: Option<SocketAddrV4>,
+    copy_source: Option<SocketAddr>,
     /// The earliest time at which the next copy may start.
     copy_not_before: Instant,
 

@@ -2,7 +2,7 @@
 //! `Engine` change it.
 
 use std::cmp::Reverse;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::input::{ApplyTime, Origin, PeerLink};
@@ -84,8 +84,8 @@ impl Peer {
 
     /// The address that the peer's messages come from: the one that its host name resolves to, or else the
     /// configured one.
-    pub(super) fn ip(&self) -> Ipv4Addr {
-        self.link.map_or(self.node.ip, |link| link.ip)
+    pub(super) fn ip(&self) -> IpAddr {
+        self.link.map_or(self.node.ip.into(), |link| link.ip)
     }
 
     /// The port on which the peer serves its log.
@@ -217,7 +217,7 @@ impl Context {
 
     /// Returns true if `member` is a peer and the message came from that peer's IP address.
     pub(super) fn is_peer(&self, member: MemberId, from: &Origin) -> bool {
-        self.peers.get(&member).is_some_and(|peer| peer.ip() == *from.address.ip())
+        self.peers.get(&member).is_some_and(|peer| peer.ip() == from.address.ip())
     }
 
     /// The members of the configuration in the order of their ids.

@@ -16,7 +16,7 @@
 //!    them again. If it has changed in a turn, store it durably before performing the effects of the turn.
 //! 8. Write [`Output::progress`](super::Output::progress) after the appends of the turn are durable.
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::input::ConnectionId;
@@ -123,7 +123,7 @@ pub enum Effect {
         /// The id of the fetch.
         fetch: FetchId,
         /// The learn port to connect to.
-        from: SocketAddrV4,
+        from: SocketAddr,
         /// The message to send to the learn port: `FetchVotes` or `FetchCheckpoint`.
         request: Message,
         /// The kind of data to fetch.

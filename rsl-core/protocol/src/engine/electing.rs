@@ -397,7 +397,7 @@ impl Engine {
         }
         if self.handover.begin_outbidding(&self.cx, &self.proposer) {
             let what = "a member has promised a higher ballot: this primary prepares above it";
-            if let Some(left_out) = self.out.may_warn(&self.cx, what, Ipv4Addr::UNSPECIFIED) {
+            if let Some(left_out) = self.out.may_warn(&self.cx, what, Ipv4Addr::UNSPECIFIED.into()) {
                 tracing::warn!(%member, %claim, left_out, "{what}");
             }
             self.give_up_lease();

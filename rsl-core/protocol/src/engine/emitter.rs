@@ -2,7 +2,7 @@
 //! emitter, which packs it for the wire.
 
 use std::mem;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::acceptor::MAX_BALLOT_ID;
@@ -23,7 +23,7 @@ pub(super) struct Emitter {
     last_fetch_id: u64,
     /// Rate-limits the warnings caused by other replicas' messages, separately for each warning text and IP
     /// address [HARD-101].
-    warning_limit: TopicLimits<&'static str, Ipv4Addr>,
+    warning_limit: TopicLimits<&'static str, IpAddr>,
 }
 
 impl Emitter {
@@ -143,7 +143,7 @@ impl Emitter {
         FetchId(self.last_fetch_id)
     }
 
-    pub(super) fn fetch_checkpoint(&mut self, cx: &Context, from: SocketAddrV4, log: &LogRange) -> FetchId {
+    pub(super) fn fetch_checkpoint(&mut self, cx: &Context, from: SocketAddr, log: &LogRange) -> FetchId {
         let fetch = self.new_fetch();
         let decree = log.checkpointed_decree;
         // A `FetchCheckpoint` request always carries configuration number 1 and the empty ballot [WIRE-38].
@@ -184,14 +184,14 @@ impl Emitter {
 
     /// Applies the rate limit to a warning. Returns `None` if the warning must be suppressed. Otherwise
     /// returns how many similar warnings were suppressed since the last one was logged.
-    pub(super) fn may_warn(&mut self, cx: &Context, what: &'static str, ip: Ipv4Addr) -> Option<u64> {
+    pub(super) fn may_warn(&mut self, cx: &Context, what: &'static str, ip: IpAddr) -> Option<u64> {
         self.warning_limit.allows(cx.now, (what, ip))
     }
 
     /// Logs a warning about a received message. The warnings are rate-limited, because a sender could cause
     /// one with every message.
     pub(super) fn warn_about(&mut self, cx: &Context, from: &Origin, member: MemberId, what: &'static str) {
-        if let Some(left_out) = self.may_warn(cx, what, *from.address.ip()) {
+        if let Some(left_out) = self.may_warn(cx, what, from.address.ip()) {
             tracing::warn!(%member, from = %from.address, left_out, "{what}");
         }
     }

@@ -1,7 +1,7 @@
 //! What the driver tells the engine: messages, commands of the application, completed work and the state of
 //! connections.
 
-use std::net::SocketAddrV4;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ pub struct Origin {
     /// The kind of the connection.
     pub direction: Direction,
     /// The remote address of the connection.
-    pub address: SocketAddrV4,
+    pub address: SocketAddr,
 }
 
 /// An input to the engine.
@@ -343,7 +343,7 @@ pub enum FetchOutcome {
 pub struct PeerLink {
     /// The current address: the configured one, or the one that the host name resolves to. 0.0.0.0 if
     /// unresolved.
-    pub ip: std::net::Ipv4Addr,
+    pub ip: IpAddr,
     /// The peer's learn port. It is configured or resolved in the same way as `ip` [API-94].
     pub learn_port: u16,
     /// The peer.

@@ -15,7 +15,7 @@ mod silent;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::acceptor::Acceptor;
@@ -51,7 +51,7 @@ const MAX_ANSWER_WAIT: Duration = Duration::from_millis(250);
 struct MemberStatus {
     member: MemberId,
     /// The address where the member serves its log.
-    learn_address: SocketAddrV4,
+    learn_address: SocketAddr,
     /// The newest vote that the member has accepted.
     newest: Newest,
     /// How long ago the member received its newest vote, in milliseconds.
@@ -67,7 +67,7 @@ struct MemberStatus {
 pub(super) struct Source {
     pub(super) member: MemberId,
     /// The address where the member serves its log.
-    pub(super) learn_address: SocketAddrV4,
+    pub(super) learn_address: SocketAddr,
     pub(super) log: LogRange,
 }
 
@@ -363,12 +363,7 @@ impl Learner {
     }
 
     /// Records a member's status reply for this round.
-    pub(super) fn note_answer(
-        &mut self,
-        cx: &Context,
-        learn_address: SocketAddrV4,
-        response: &StatusResponse,
-    ) {
+    pub(super) fn note_answer(&mut self, cx: &Context, learn_address: SocketAddr, response: &StatusResponse) {
         let member = response.header.member;
         let newest = cx.newest_in(&response.header);
         let received_ago = response.last_received_ago;

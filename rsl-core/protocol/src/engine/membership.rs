@@ -6,7 +6,7 @@
 //! member may have missed the change, so this replica keeps sending *invitations* (Join messages).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use super::checkpointing::Checkpointing;
 use super::context::{Context, Peer, Role, is_due};
@@ -34,7 +34,7 @@ pub(super) struct Membership {
     links: Vec<PeerLink>,
     /// The addresses of the members of all earlier configurations that this process has seen since it
     /// started.
-    former_members: BTreeSet<Ipv4Addr>,
+    former_members: BTreeSet<IpAddr>,
     /// Maps each replica to the configuration that it last reported as defunct (retired). Such a report takes
     /// effect only when a second replica confirms it [HARD-307].
     defunct_reports: BTreeMap<MemberId, u32>,
@@ -164,9 +164,9 @@ impl Membership {
     /// one.
     pub(super) fn is_known_address(&self, cx: &Context, from: &Origin) -> bool {
         let ip = from.address.ip();
-        cx.peers.values().any(|peer| peer.ip() == *ip)
-            || cx.configuration.members.nodes.iter().any(|node| node.ip == *ip)
-            || self.former_members.contains(ip)
+        cx.peers.values().any(|peer| peer.ip() == ip)
+            || cx.configuration.members.nodes.iter().any(|node| node.ip == ip)
+            || self.former_members.contains(&ip)
     }
 
     pub(super) fn answer_defunct(&self, cx: &Context, out: &mut Emitter, from: &Origin) {

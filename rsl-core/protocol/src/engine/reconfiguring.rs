@@ -6,7 +6,7 @@
 //! Join message), and catches up from its sender. A configuration is *defunct* (retired) once a vote of the
 //! next one exists.
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::claims::{Claim, Subject};
@@ -236,7 +236,7 @@ impl Engine {
             return;
         }
 
-        let learn_address = SocketAddrV4::new(*from.address.ip(), join.learn_port);
+        let learn_address = SocketAddr::new(from.address.ip(), join.learn_port);
         let source = Source { member: join.header.member, learn_address, log: join.log };
         if uses_log {
             // The fetch would end at the first cached vote. But the primary that sent it adds no more, so

@@ -1,16 +1,16 @@
 //! Who listens where. A replica reaches whichever machine has the address that its configuration names.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use rsl_core_protocol::types::Node;
 
 /// The address of a member's protocol port.
-pub(crate) const fn protocol_address(node: &Node) -> SocketAddrV4 {
-    SocketAddrV4::new(node.ip, node.rsl_port)
+pub(crate) const fn protocol_address(node: &Node) -> SocketAddr {
+    SocketAddr::new(IpAddr::V4(node.ip), node.rsl_port)
 }
 
-pub(crate) const fn learn_address(node: &Node) -> SocketAddrV4 {
-    SocketAddrV4::new(node.ip, node.effective_learn_port())
+pub(crate) const fn learn_address(node: &Node) -> SocketAddr {
+    SocketAddr::new(IpAddr::V4(node.ip), node.effective_learn_port())
 }
 
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl Addresses {
 
     /// The machine that `from` reaches at an address of either port. Of two with that address, it is the one
     /// that runs.
-    pub(crate) fn find(&self, from: usize, address: SocketAddrV4) -> Option<usize> {
+    pub(crate) fn find(&self, from: usize, address: SocketAddr) -> Option<usize> {
         let has_address = |node: &usize| {
             let Entry { member, set, .. } = &self.entries[*node];
             (protocol_address(member) == address || learn_address(member) == address)

@@ -5,7 +5,7 @@
 //! messages. A legacy replica does neither.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -75,7 +75,7 @@ fn links(
     last_send: &BTreeMap<MemberId, Instant>,
 ) -> Vec<PeerLink> {
     let link = |peer: &Node| PeerLink {
-        ip: peer.ip,
+        ip: peer.ip.into(),
         learn_port: peer.effective_learn_port(),
         member: peer.id,
         connected: is_connected(network, pid, peer),
@@ -270,7 +270,7 @@ impl World<'_> {
         // listens.
         let port = 40_000 + u16::try_from(arrival.connection % 20_000).unwrap_or_default();
         let address =
-            if delivery.forward { SocketAddrV4::new(sender.ip, port) } else { protocol_address(sender) };
+            if delivery.forward { SocketAddr::new(sender.ip.into(), port) } else { protocol_address(sender) };
         for bytes in arrival.messages {
             let message = Message::decode_packet_payload(&bytes).map_err(|error| {
                 Violation::new("WIRE-62", format!("a message of node {}: {error}", arrival.from.node))

@@ -7,7 +7,7 @@
 //! message `Join`) after it. `Stage` lists the steps of a change.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -207,7 +207,7 @@ impl World<'_> {
         &mut self,
         connection: ConnectionId,
         asker: ProcessId,
-        port: SocketAddrV4,
+        port: SocketAddr,
         message: Message,
     ) {
         let Some(node) = self.network.addresses.find(asker.node, port) else { return };

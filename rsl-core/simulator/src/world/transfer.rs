@@ -5,7 +5,7 @@
 //! few pieces in which that answer arrives. Until the faults end (the *healing*), an answer may break off or
 //! stall. The `pid` in this file is the learner's.
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -42,7 +42,7 @@ pub(crate) struct Transfer {
     pub(crate) kind: FetchKind,
     pub(crate) request: Bytes,
     /// The address that was asked.
-    from: SocketAddrV4,
+    from: SocketAddr,
     /// The machine that has this address.
     pub(crate) source: usize,
     /// The receiver knew the identity of its set when it asked.
@@ -115,7 +115,7 @@ impl World<'_> {
         &mut self,
         pid: ProcessId,
         fetch: FetchId,
-        from: SocketAddrV4,
+        from: SocketAddr,
         request: &Message,
         kind: FetchKind,
     ) -> Check {

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::mem;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -266,7 +266,7 @@ impl Replica {
 
     /// What a primary hears at the learn port of this replica before it changes to `set`.
     pub(crate) fn introduction(mut self, set: &[u64]) -> Told {
-        let (connection, address) = (ConnectionId(0), SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0));
+        let (connection, address) = (ConnectionId(0), SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0));
         let from = Origin { connection, direction: Direction::Learn, address };
         self.post(Event::Message { from, message: Engine::question_for_newcomers(ProtocolVersion::V6) });
         self.turns();
@@ -347,7 +347,7 @@ impl Replica {
             self.acknowledge_anyway(from, &message);
             self.weakness.alter_message(&mut message, &self.engine().status());
         }
-        let (connection, address) = (ConnectionId(from), SocketAddrV4::new(ip(from), 50000));
+        let (connection, address) = (ConnectionId(from), SocketAddr::new(ip(from).into(), 50000));
         let from = Origin { connection, direction: Direction::Inbound, address };
         self.mailbox.push(NodeEvent::Packet(from, message, announcement.map(Box::new)));
     }
@@ -423,6 +423,7 @@ impl Replica {
                 self.post(Event::Answered { question, answer });
             }
             Action::Fetch(fetch, from, request, kind) => {
+                let SocketAddr::V4(from) = from else { panic!("no member is at {from}") };
                 let (source, decree) = (u64::from(from.ip().octets()[3]), request.header().decree);
                 self.fetch = Some(Fetch { id: fetch, source, decree, kind });
             }
@@ -548,7 +549,7 @@ impl Environment for Surroundings<'_> {
 
 fn link(peer: u64) -> PeerLink {
     PeerLink {
-        ip: ip(peer),
+        ip: ip(peer).into(),
         learn_port: 20001,
         member: id(peer),
         connected: true,

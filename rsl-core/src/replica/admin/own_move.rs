@@ -14,6 +14,7 @@ use crate::net::admin::{Requester, ask_member};
 use crate::net::learn::LearnCanceller;
 use crate::node::{edited, is_move};
 use crate::replica::api::learn_addresses;
+use crate::replica::shared::Located;
 use crate::settings::Admin;
 use crate::types::Node;
 use crate::wire::Obstacle;
@@ -42,7 +43,7 @@ impl Administration {
     /// Step 1. Returns `None` if `other` does not answer, or if `edit` does not move this member.
     fn request_move_through(&self, other: &Node, edit: &Edit) -> Option<Answer> {
         let own_id = self.replica.node().id;
-        let other = self.replica.shared().resolved.lock().get(&other.id).unwrap_or(other).clone();
+        let other = self.replica.shared().locate(other);
         // Compare with the other member's list, because this member's own may already contain the new
         // address.
         let Answer::Wanted(theirs) = self.ask_at(&other, &Request::Wanted, CONTACT_TIMEOUT)? else {
@@ -95,7 +96,7 @@ impl Administration {
         }
 
         // Step 2: ask the replica at the new address.
-        let new_address = moved;
+        let new_address = &Located::as_listed(moved);
         let is_confirmed = self.send_move(moved, new_address, CONTACT_TIMEOUT) == Some(Answer::Done);
         if !is_confirmed {
             return Err("no replica at that address confirms that an operator has ordered the move");
@@ -103,11 +104,11 @@ impl Administration {
         Ok(())
     }
 
-    fn send_move(&self, moved: &Node, to: &Node, timeout: Duration) -> Option<Answer> {
+    fn send_move(&self, moved: &Node, to: &Located, timeout: Duration) -> Option<Answer> {
         self.ask_at(to, &Request::OwnMove { sender: self.replica.node().id, moved: moved.clone() }, timeout)
     }
 
-    fn ask_at(&self, to: &Node, request: &Request, timeout: Duration) -> Option<Answer> {
+    fn ask_at(&self, to: &Located, request: &Request, timeout: Duration) -> Option<Answer> {
         let shared = self.replica.current_run();
         let canceller = LearnCanceller::default();
         let ask =

@@ -6,20 +6,19 @@
 //! primary's message that allows it to vote.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use super::handle::Replica;
 use super::names::{addresses, reaches};
 use crate::engine::{Engine, Probe};
-use crate::net::address::real_ip;
 use crate::net::hosts::try_each;
 use crate::net::learn::{LearnError, LearnTimeouts, status_with};
 use crate::net::tls::Tls;
 use crate::node::{Change, ChangeRefused, Check, edited};
-use crate::replica::shared::{Cookie, LoopMessage, Refused, Shared};
-use crate::settings::{forms, without_stand_ins};
+use crate::replica::shared::{Cookie, Located, LoopMessage, Refused, Shared};
+use crate::settings::forms;
 use crate::threads::is_loop_thread;
 use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::admin::Edit;
@@ -100,7 +99,6 @@ impl Replica {
         let shared = self.current_run();
         let _span = shared.span.enter();
         let mut change = Change::new(&shared, present, members, check)?;
-        change.members = without_stand_ins(change.members);
         forms::warn_about(&change.members.nodes);
         // At any other replica, `submit` refuses the change, so no member needs to be asked.
         if self.is_primary() {
@@ -174,7 +172,7 @@ impl Replica {
             let sender = sender.clone();
             let is_own = node.id == shared.node.id;
             let body = move || {
-                let found: Vec<IpAddr> = addresses(&node).into_iter().map(real_ip).collect();
+                let found = addresses(&node);
                 // Many systems map their own name to a loopback address, which is not what the others find.
                 let has_loopback = found.iter().any(|ip| ip.is_ipv4() && ip.is_loopback());
                 if is_own && has_loopback {
@@ -241,9 +239,9 @@ impl Replica {
     /// Whether a member answers a status query.
     pub(crate) fn is_answering(&self, node: &Node) -> bool {
         let shared = self.current_run();
-        let node = shared.resolved.lock().get(&node.id).unwrap_or(node).clone();
+        let peer = shared.locate(node);
         let question = Engine::question_for_newcomers(shared.progress.version());
-        query_status(node.id, learn_addresses(&node), &question, &shared.tls).is_some_and(|it| it.is_ok())
+        query_status(node.id, learn_addresses(&peer), &question, &shared.tls).is_some_and(|it| it.is_ok())
     }
 
     /// Sends each member in `queries` the query that is paired with it, in parallel, and returns the answers.
@@ -257,9 +255,8 @@ impl Replica {
         let members: Vec<MemberId> = queries.iter().map(|(node, _)| node.id).collect();
         for (node, question) in queries {
             // For a member that stays in the set, use the address that the application has already resolved.
-            let resolved =
-                if change.keeps(node) { shared.resolved.lock().get(&node.id).cloned() } else { None };
-            let node = resolved.unwrap_or_else(|| Node::clone(node));
+            let peer = if change.keeps(node) { shared.locate(node) } else { Located::as_listed(node) };
+            let member = node.id;
             let sender = sender.clone();
             let tls = shared.tls.clone();
             let span = shared.span.clone();
@@ -269,12 +266,12 @@ impl Replica {
             let body = move || {
                 // For a host name, query only addresses in this replica's address family (IPv4 or IPv6). An
                 // answer over the other family would not show that consensus packets can reach the member.
-                let has_ip = !node.ip.is_unspecified();
-                let is_reachable = |server: &SocketAddrV4| has_ip || reaches(own_ip, real_ip(*server.ip()));
+                let has_ip = !peer.ip.is_unspecified();
+                let is_reachable = |server: &SocketAddr| has_ip || reaches(own_ip, server.ip());
                 let answer = span.in_scope(|| {
-                    query_status(node.id, learn_addresses(&node).filter(is_reachable), &question, &tls)
+                    query_status(member, learn_addresses(&peer).filter(is_reachable), &question, &tls)
                 });
-                let _ = sender.send((node.id, answer));
+                let _ = sender.send((member, answer));
             };
             let thread = std::thread::Builder::new().name("rsl newcomer".to_owned());
             if let Err(error) = shared.runtime.resources.threads.start(thread, body) {
@@ -334,7 +331,7 @@ fn receive_until<T>(receiver: &mpsc::Receiver<T>, deadline: Instant) -> impl Ite
 /// Returns the IP address of `node`, or `None` if only a name look-up can find the address.
 fn literal_address(node: &Node) -> Option<IpAddr> {
     if node.ip.is_unspecified() {
-        std::str::from_utf8(node.host()).ok()?.parse().ok()
+        std::str::from_utf8(node.host()).ok()?.parse().ok().map(|ip: IpAddr| ip.to_canonical())
     } else {
         Some(node.ip.into())
     }
@@ -343,7 +340,7 @@ fn literal_address(node: &Node) -> Option<IpAddr> {
 /// `None` if the member has no address.
 fn query_status(
     member: MemberId,
-    servers: impl Iterator<Item = SocketAddrV4>,
+    servers: impl Iterator<Item = SocketAddr>,
     question: &Message,
     tls: &Tls,
 ) -> Option<Result<(StatusResponse, Option<Announcement>), LearnError>> {
@@ -354,7 +351,7 @@ fn query_status(
     Some(outcome?.inspect_err(|error| tracing::info!(%member, %error, "a proposed member does not answer")))
 }
 
-pub(crate) fn learn_addresses(node: &Node) -> impl Iterator<Item = SocketAddrV4> {
-    let ips = if node.ip.is_unspecified() { addresses(node) } else { vec![node.ip] };
-    ips.into_iter().map(|ip| SocketAddrV4::new(ip, node.effective_learn_port()))
+pub(crate) fn learn_addresses(Located { node, ip }: &Located) -> impl Iterator<Item = SocketAddr> {
+    let ips = if ip.is_unspecified() { addresses(node) } else { vec![*ip] };
+    ips.into_iter().map(|ip| SocketAddr::new(ip, node.effective_learn_port()))
 }

@@ -14,7 +14,6 @@ use super::timer::{Timer, deadline};
 use crate::engine::{Command, Event, Role, StopReason};
 use crate::node::LastChange;
 use crate::replica::shared::{Cookie, Grouping, LoopMessage, ReadCompletion, Refused, Shared, Watcher};
-use crate::settings::without_stand_ins;
 use crate::threads::is_loop_thread;
 use crate::types::{Decree, MemberId, MemberSet, Node};
 
@@ -210,7 +209,7 @@ impl Replica {
         }
 
         crate::settings::forms::warn_about(&members.nodes);
-        let members = Arc::new(without_stand_ins(members));
+        let members = Arc::new(members);
         let timeout = timeout.max(LEGACY_BOOTSTRAP_INTERVAL);
         let (done, result) = mpsc::channel();
         self.shared().mailbox.post(LoopMessage::Bootstrap { members, timeout, done });
@@ -448,19 +447,6 @@ mod tests {
             assert!(
                 matches!(notes[..], [LoopMessage::Engine(Event::Command(Command::ChangeElectionDelay(delay))), _] if delay == used)
             );
-        }
-    }
-
-    #[test]
-    fn the_stand_in_of_an_ipv6_address_stays_in_the_process() {
-        let place = TestDirectory::new();
-        let ip = crate::net::address::stand_in("fd00::7".parse().unwrap());
-        for (given, kept) in [("host", "host"), ("", "fd00::7"), ("#non-voting", "fd00::7#non-voting")] {
-            let node = Node { ip, host_name: given.into(), ..place.node(0) };
-            let members = MemberSet { nodes: vec![node.clone()], ..MemberSet::default() };
-            let setup = Setup::new(place.config().build().unwrap(), ProtocolVersion::V6, node.clone());
-            let expected = Node { ip: [0; 4].into(), host_name: kept.into(), ..node };
-            assert_eq!(setup.members(members).members.unwrap().nodes, [expected]);
         }
     }
 

@@ -3,17 +3,17 @@
 //! The application gets one call of `resolve_node` at a time, and a name server may take many seconds to time
 //! out. So inside such a call a look-up runs on a thread of its own, and a later call takes its result.
 //!
-//! The application calls the built-in look-up as a plain function, which returns one address and no error.
-//! The resolver therefore lends its [`LookUps`] to the thread for the call, and reads the details there.
+//! The application calls the built-in look-up as a plain function, which returns at most one IPv4 address and
+//! no error. The resolver therefore lends its [`LookUps`] to the thread for the call, and reads the details
+//! there.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
+use std::net::{IpAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use crate::net::address::stand_in;
 use crate::threads::Threads;
 use crate::types::Node;
 
@@ -56,7 +56,7 @@ pub(crate) struct LookUps {
     #[cfg(test)]
     pretended: BTreeMap<String, Vec<IpAddr>>,
     /// The addresses that the most recent host name look-up found.
-    last_addresses: Vec<Ipv4Addr>,
+    last_addresses: Vec<IpAddr>,
     /// The error message of the last look-up, if it found no address.
     last_error: Option<String>,
 }
@@ -85,8 +85,8 @@ impl LookUps {
 
     /// For tests: makes `host` resolve to these addresses.
     #[cfg(test)]
-    pub(crate) fn pretend(&mut self, host: &str, addresses: &[Ipv4Addr]) {
-        self.pretended.insert(host.to_owned(), addresses.iter().map(|ip| IpAddr::V4(*ip)).collect());
+    pub(crate) fn pretend(&mut self, host: &str, addresses: &[IpAddr]) {
+        self.pretended.insert(host.to_owned(), addresses.to_vec());
     }
 
     /// Runs `resolve`, whose built-in look-ups then use the `LookUps` in `slot`. Meanwhile, these are in the
@@ -112,7 +112,7 @@ impl LookUps {
 
     /// Runs `call`, and returns its result with all addresses that its last built-in look-up has found. The
     /// list is empty if `call` made no such look-up, or no `LookUps` are lent to this thread.
-    pub(crate) fn record_addresses<T>(call: impl FnOnce() -> T) -> (T, Vec<Ipv4Addr>) {
+    pub(crate) fn record_addresses<T>(call: impl FnOnce() -> T) -> (T, Vec<IpAddr>) {
         let take_addresses = || {
             CURRENT.with_borrow_mut(|current| match current.as_mut() {
                 Some(look_ups) => std::mem::take(&mut look_ups.last_addresses),
@@ -125,7 +125,7 @@ impl LookUps {
         (result, take_addresses())
     }
 
-    fn addresses(&mut self, host: &str) -> Vec<Ipv4Addr> {
+    fn addresses(&mut self, host: &str) -> Vec<IpAddr> {
         let own_ip = self.own_ip;
         let usable = self.find(host).and_then(|all| {
             let usable: Vec<IpAddr> = all.iter().copied().filter(|ip| reaches(own_ip, *ip)).collect();
@@ -137,15 +137,16 @@ impl LookUps {
             }
         });
         self.last_error = usable.as_ref().err().cloned();
-        self.last_addresses = as_ipv4_stand_ins(usable.unwrap_or_default());
+        self.last_addresses = usable.unwrap_or_default();
         self.last_addresses.clone()
     }
 
     /// Collects the result of an earlier look-up of `host`. Starts a new one if there is none, or it is
     /// stale.
     fn find(&mut self, host: &str) -> LookUpResult {
-        if let Ok(ip) = host.parse() {
-            return Ok(vec![ip]);
+        // An IP address needs no name server, and so no thread.
+        if host.parse::<IpAddr>().is_ok() {
+            return look_up(host);
         }
         #[cfg(test)]
         if let Some(pretended) = self.pretended.get(host) {
@@ -201,25 +202,23 @@ pub(super) const fn reaches(own_ip: IpAddr, other: IpAddr) -> bool {
 /// Looks up the addresses of a host name, and sorts IPv4 before IPv6.
 fn look_up(host: &str) -> LookUpResult {
     let found = (host, 0).to_socket_addrs().map_err(|error| error.to_string())?;
-    let mut found: Vec<IpAddr> = found.map(|address| address.ip()).collect();
+    let mut found: Vec<IpAddr> = found.map(|address| address.ip().to_canonical()).collect();
+    found.retain(|ip| !ip.is_unspecified());
     found.sort_by_key(IpAddr::is_ipv6);
     Ok(found)
 }
 
-/// All addresses of a node's host name. An IPv6 address is represented by an IPv4
-/// [stand-in](crate::net::address).
-pub(crate) fn addresses(node: &Node) -> Vec<Ipv4Addr> {
+/// All addresses of a node's host name.
+pub(crate) fn addresses(node: &Node) -> Vec<IpAddr> {
     let Ok(host) = std::str::from_utf8(node.host()) else { return Vec::new() };
     let found = CURRENT.with_borrow_mut(|current| current.as_mut().map(|current| current.addresses(host)));
-    found.unwrap_or_else(|| as_ipv4_stand_ins(look_up(host).unwrap_or_default()))
-}
-
-fn as_ipv4_stand_ins(found: Vec<IpAddr>) -> Vec<Ipv4Addr> {
-    found.into_iter().filter(|ip| !ip.is_unspecified()).map(stand_in).collect()
+    found.unwrap_or_else(|| look_up(host).unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io::{self, Read, Seek, Write};
+use std::net::IpAddr;
 use std::path::Path;
 
 use super::handle::Replica;
@@ -243,6 +244,9 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 
     /// Fills in the address of a peer. Returns `true` if the address is usable [API-94].
+    ///
+    /// With `true` and the address 0.0.0.0, the replica uses an IPv6 address: the one that this call's last
+    /// [`default_resolve`] has found, or else one of the host name in `node`.
     fn resolve_node(&self, node: &mut Node) -> bool {
         default_resolve(node)
     }
@@ -262,8 +266,8 @@ pub trait StateMachine: Send + Sync + 'static {
 }
 
 /// The built-in resolver. If `node` has no IP address, this function sets the first address of its host
-/// name [API-94] [HARD-569]. An IPv6 address is represented by an IPv4 stand-in, which is valid only in this
-/// process. Inside `resolve_node`, the function waits at most 250 ms; the result of a slower look-up is
+/// name [API-94] [HARD-569]. If that is an IPv6 address, the function returns `true` and leaves `node.ip` at
+/// 0.0.0.0. Inside `resolve_node`, the function waits at most 250 ms; the result of a slower look-up is
 /// returned by a later call. The replica tries the host's other addresses automatically.
 #[must_use]
 pub fn default_resolve(node: &mut Node) -> bool {
@@ -274,7 +278,9 @@ pub fn default_resolve(node: &mut Node) -> bool {
         return true;
     }
     let Some(&first) = addresses(node).first() else { return false };
-    node.ip = first;
+    if let IpAddr::V4(ip) = first {
+        node.ip = ip;
+    }
     true
 }
 
@@ -298,6 +304,12 @@ mod tests {
         assert!(default_resolve(&mut named));
         assert!(named.ip.is_loopback());
         assert!(!default_resolve(&mut node(Ipv4Addr::LOCALHOST, "localhost", 0)));
+        for (host, ip) in [("fd00::7", Ipv4Addr::UNSPECIFIED), ("::ffff:127.0.0.1", Ipv4Addr::LOCALHOST)] {
+            let mut literal = node(Ipv4Addr::UNSPECIFIED, host, 1);
+            assert!(default_resolve(&mut literal));
+            assert_eq!(literal, node(ip, host, 1));
+        }
+        assert!(!default_resolve(&mut node(Ipv4Addr::UNSPECIFIED, "::", 1)));
         // Windows takes the empty name for this machine.
         assert_eq!(default_resolve(&mut node(Ipv4Addr::UNSPECIFIED, "", 1)), cfg!(windows));
     }

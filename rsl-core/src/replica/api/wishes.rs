@@ -6,8 +6,7 @@ use super::handle::Replica;
 use crate::engine::Engine;
 use crate::node::{ChangeRefused, Wish};
 use crate::replica::shared::{LoopMessage, Refused};
-use crate::settings::{forms, without_stand_ins};
-use crate::types::MemberSet;
+use crate::settings::forms;
 use crate::wire::admin::Edit;
 
 impl Replica {
@@ -20,14 +19,6 @@ impl Replica {
     pub(crate) fn wish(&self, mut wish: Wish) -> Result<(), ChangeRefused> {
         let shared = self.current_run();
         let _span = shared.span.enter();
-        // Remove the IPv4 stand-ins for IPv6 addresses, which are valid only in this process.
-        let portable = |nodes| without_stand_ins(MemberSet { nodes, ..MemberSet::default() }).nodes;
-        match &mut wish.edit {
-            Edit::Add(node) | Edit::Move(node) => *node = portable(vec![node.clone()]).remove(0),
-            Edit::Set(nodes) => *nodes = portable(std::mem::take(nodes)),
-            _ => {}
-        }
-
         let questions = self.ask(|done| LoopMessage::Questions(wish.edit.clone(), wish.is_forced, done));
         let mut change = questions.ok_or(Refused::ShuttingDown)??;
         if let Edit::Set(nodes) = &wish.edit {

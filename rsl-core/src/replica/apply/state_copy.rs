@@ -2,12 +2,11 @@
 //! waiting.
 
 use std::io::{self, ErrorKind, Read};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::net::address::real;
 use crate::net::admin::{self, Way};
 use crate::node::files::Watch;
 use crate::node::{CopyStep, Executor};
@@ -30,7 +29,7 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Fil
     let timeouts = shared.learn_timeouts();
     tracing::info!(%executed, "the application's state is older than the checkpoint or under repair, and is copied from another member");
     let executor = shared.executor(machine);
-    let fetch = |source: SocketAddrV4, watch: &Watch| {
+    let fetch = |source: SocketAddr, watch: &Watch| {
         let request = shared.executor(machine).state_request(timeouts.receive, watch);
         let open = |request: &Request| admin::open_copy(Way::Port(source, &shared.tls), request, timeouts);
         let stream = ResumingReader {
@@ -57,7 +56,7 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Fil
                 Ok(copied) => copied,
                 Err(error) => {
                     if log_limit.allows(shared.clock.now(), Some(source)).is_some() {
-                        tracing::warn!(from = %real(source), %error, "the state cannot be copied from this member");
+                        tracing::warn!(from = %source, %error, "the state cannot be copied from this member");
                     }
                     continue;
                 }
@@ -128,9 +127,9 @@ impl Read for ResumingReader<'_> {
 fn sources(
     shared: &Shared,
     executor: Executor<'_>,
-    log_limit: &mut LogLimit<Option<SocketAddrV4>>,
+    log_limit: &mut LogLimit<Option<SocketAddr>>,
     alone_since: &mut Option<Instant>,
-) -> Vec<SocketAddrV4> {
+) -> Vec<SocketAddr> {
     let (sender, sources) = mpsc::channel();
     shared.mailbox.post(LoopMessage::Sources(sender));
     let sources = sources.recv().unwrap_or_default();

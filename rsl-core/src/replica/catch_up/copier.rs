@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -146,7 +146,7 @@ impl Copier {
 
     fn copy(
         &self,
-        peer: SocketAddrV4,
+        peer: SocketAddr,
         sources: &Sources,
         canceller: &LearnCanceller,
     ) -> Result<CheckpointInfo, String> {

@@ -1,7 +1,7 @@
 //! Serves the status, the log and the checkpoint to replicas that catch up.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -135,7 +135,7 @@ struct RequestHandler {
 }
 
 impl LearnSource for RequestHandler {
-    fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes> {
+    fn status(&self, query: &Header, from: SocketAddr) -> Option<Bytes> {
         let connection = ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed));
         let (answer, receiver) = mpsc::channel();
         self.shared.mailbox.post(LoopMessage::LearnQuery {
@@ -177,14 +177,14 @@ impl LearnSource for RequestHandler {
         self.files.answer_fetch(&self.shared, request, into, &count)
     }
 
-    fn members(&self) -> Vec<(MemberId, Ipv4Addr)> {
+    fn members(&self) -> Vec<(MemberId, IpAddr)> {
         let configuration = self.shared.configuration.lock();
         let resolved = self.shared.resolved.lock();
         configuration
             .members
             .nodes
             .iter()
-            .map(|node| (node.id, resolved.get(&node.id).unwrap_or(node).ip))
+            .map(|node| (node.id, resolved.get(&node.id).map_or(node.ip.into(), |peer| peer.ip)))
             .collect()
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,12 +39,12 @@ pub(crate) struct Transfers {
 
 /// Logs failed transfers, at most once a minute per source.
 #[derive(Debug, Default)]
-struct FailureLog(Mutex<LogLimit<(&'static str, SocketAddrV4)>>);
+struct FailureLog(Mutex<LogLimit<(&'static str, SocketAddr)>>);
 
 impl FailureLog {
-    fn warn(&self, now: Instant, from: SocketAddrV4, what: &'static str, error: &dyn std::fmt::Display) {
+    fn warn(&self, now: Instant, from: SocketAddr, what: &'static str, error: &dyn std::fmt::Display) {
         if let Some(left_out) = self.0.lock().allows(now, (what, from)) {
-            tracing::warn!(from = %crate::net::address::real(from), %error, left_out, "{what}");
+            tracing::warn!(%from, %error, left_out, "{what}");
         }
     }
 }
@@ -76,7 +76,7 @@ impl Transfers {
     pub(crate) fn start(
         &mut self,
         fetch: FetchId,
-        from: SocketAddrV4,
+        from: SocketAddr,
         member: Option<MemberId>,
         lanes: Option<Arc<dyn Lanes>>,
         request: Message,
@@ -171,7 +171,7 @@ impl Transfers {
 struct Transfer<'a> {
     shared: &'a Shared,
     fetch: FetchId,
-    from: SocketAddrV4,
+    from: SocketAddr,
     /// The member at the address `from`, if any.
     member: Option<MemberId>,
     lanes: Option<Arc<dyn Lanes>>,

@@ -103,8 +103,8 @@ impl Driver {
     fn enter_configuration(&mut self, configuration: &Configuration) {
         self.shared.resolved.lock().clear();
         // After a restart in place, the earlier addresses serve until the new look-ups have finished.
-        for node in self.members.inherited(configuration) {
-            self.shared.mailbox.post(LoopMessage::Resolved(node));
+        for found in self.members.inherited(configuration) {
+            self.shared.mailbox.post(LoopMessage::Resolved(found));
         }
         let resolves_in_callbacks = self.shared.config.legacy_main_thread;
         self.members.enter(configuration.clone(), &mut self.net, resolves_in_callbacks);

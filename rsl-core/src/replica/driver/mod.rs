@@ -33,9 +33,9 @@ use crate::replica::apply::{CallbackTask, CallbackTasks};
 use crate::replica::catch_up::{Copier, Transfers};
 use crate::replica::files::Files;
 use crate::replica::peers::{Members, Resolver};
-use crate::replica::shared::{LoopMessage, LoopReading, Shared};
+use crate::replica::shared::{Located, LoopMessage, LoopReading, Shared};
 use crate::storage::LogWriteError;
-use crate::types::{Configuration, Instant, Node};
+use crate::types::{Configuration, Instant};
 use crate::wire::Announcement;
 
 /// The longest sleep of the loop while it is paused.
@@ -310,7 +310,7 @@ impl Driver {
                     token,
                 })));
             }
-            LoopMessage::Resolved(node) => return self.use_resolved_address(node),
+            LoopMessage::Resolved(found) => return self.use_resolved_address(found),
 
             LoopMessage::Stop(reason) => return Some(reason),
             LoopMessage::Unload(unloader) => {
@@ -363,14 +363,14 @@ impl Driver {
 
     /// Tells the network, the application and the node where a member is. Returns the reason if that stops
     /// the replica.
-    fn use_resolved_address(&mut self, node: Node) -> Option<StopReason> {
-        let is_peer = self.members.resolved(self.shared.clock.now(), &node, &mut self.net, &mut self.events);
+    fn use_resolved_address(&mut self, found: Located) -> Option<StopReason> {
+        let is_peer = self.members.resolved(self.shared.clock.now(), &found, &mut self.net, &mut self.events);
         if !is_peer {
             return None;
         }
-        let member = node.id;
-        let port = node.rsl_port;
-        self.shared.resolved.lock().insert(member, node);
+        let member = found.node.id;
+        let port = found.node.rsl_port;
+        self.shared.resolved.lock().insert(member, found);
 
         // The entry of the primary that the application sees must get the new address too.
         let mut primary = self.shared.current_primary.lock();

@@ -185,7 +185,6 @@ impl NewDirectories {
     /// # Errors
     /// Like [`restore_with_token`].
     pub fn restore(self, backup: &Path, members: MemberSet, token: &str) -> Result<SetId, BackupError> {
-        let members = crate::settings::without_stand_ins(members);
         self.fill_privately(|targets| targets.restore(backup, &members, token))
     }
 
@@ -201,12 +200,11 @@ impl NewDirectories {
         token: &str,
     ) -> Result<SetId, BackupError> {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let members = &crate::settings::without_stand_ins(members);
         let new_member = |&id| {
             // A directory id must not be zero, so the lowest bit is set.
             let bits = u128::from(random()) << 64 | u128::from(random() | 1);
             let directory = DirectoryId::from_bytes(bits.to_le_bytes()).expect("it is not zero");
-            NewMember { id, members, token, directory, now }
+            NewMember { id, members: &members, token, directory, now }
         };
         let new_members: Vec<_> = ids.iter().map(new_member).collect();
         self.fill_privately(|targets| point.make_all(targets, &new_members))

@@ -2,7 +2,7 @@
 //! log the mismatch [HARD-104].
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::resolver::Resolver;
@@ -46,13 +46,12 @@ impl AddressCheck {
         &mut self,
         now: Instant,
         configuration: &Configuration,
-        elsewhere: BTreeMap<MemberId, Ipv4Addr>,
+        elsewhere: BTreeMap<MemberId, IpAddr>,
         resolver: &Resolver,
     ) {
         for (member, seen) in elsewhere {
             let Some(node) = configuration.members.get(member) else { continue };
             resolver.heard_from(node.clone(), seen);
-            let from = crate::net::address::real_ip(seen);
 
             self.mismatches.retain(|_, mismatch| now.since(mismatch.last_seen) < FORGET_AFTER);
             let mismatch =
@@ -63,7 +62,7 @@ impl AddressCheck {
             {
                 tracing::warn!(
                     left_out,
-                    "member {member} connects from {from}, but the configuration has it at {}: its answers are \
+                    "member {member} connects from {seen}, but the configuration has it at {}: its answers are \
                      dropped, and it does not count for a majority; {ADVICE}",
                     describe_address(node)
                 );
@@ -121,6 +120,7 @@ fn describe_address(node: &Node) -> String {
 mod tests {
     use super::*;
     use crate::types::MemberSet;
+    use std::net::Ipv4Addr;
     use std::sync::Arc;
 
     fn node(id: &str, last: u8) -> Node {
@@ -145,7 +145,7 @@ mod tests {
         };
         let at = |seconds| Instant(0) + Duration::from_secs(seconds);
         let (mut moved, resolver) = (AddressCheck::default(), Resolver::default());
-        let (peer, address) = (node("2", 2).id, Ipv4Addr::new(10, 0, 0, 9));
+        let (peer, address) = (node("2", 2).id, IpAddr::from([10, 0, 0, 9]));
         let mut hear = |seconds| {
             moved.check_peers(at(seconds), &members, BTreeMap::from([(peer, address)]), &resolver);
             // The log limit allowed one line, so the next one is suppressed.

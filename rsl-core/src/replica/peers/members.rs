@@ -1,13 +1,12 @@
 //! The loop's copy of the current configuration, with the resolved address of each member.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use super::address_check::AddressCheck;
 use super::resolver::Resolver;
-use crate::net::address::real_ip;
 use crate::net::{NetEvent, PacketService};
-use crate::replica::shared::Shared;
+use crate::replica::shared::{Located, Shared};
 use crate::types::{Configuration, Instant, MemberId, Node};
 
 #[derive(Debug)]
@@ -48,7 +47,7 @@ impl Members {
     }
 
     /// See [`Resolver::inherit`].
-    pub(crate) fn inherited(&self, configuration: &Configuration) -> Vec<Node> {
+    pub(crate) fn inherited(&self, configuration: &Configuration) -> Vec<Located> {
         self.resolver.inherit(&configuration.members.nodes)
     }
 
@@ -93,21 +92,22 @@ impl Members {
     pub(crate) fn resolved(
         &mut self,
         now: Instant,
-        node: &Node,
+        Located { node, ip }: &Located,
         net: &mut PacketService,
         events: &mut Vec<NetEvent>,
     ) -> bool {
         if node.id == self.own.id {
-            // Do not announce an IPv6 address. It is represented by a placeholder IPv4 address, which is
-            // valid only in this process.
-            let is_ipv4 = real_ip(node.ip).is_ipv4();
-            self.announced_ip = if self.announces_address && is_ipv4 { Some(node.ip) } else { None };
+            // An announcement has no room for an IPv6 address.
+            self.announced_ip = match ip {
+                IpAddr::V4(ip) if self.announces_address => Some(*ip),
+                IpAddr::V4(_) | IpAddr::V6(_) => None,
+            };
             if self.chooses_source {
                 net.set_own_addresses(now, self.resolver.addresses(node.id), events);
             }
             return false;
         }
-        net.set_address(node.id, SocketAddrV4::new(node.ip, node.rsl_port), node.effective_learn_port());
+        net.set_address(node.id, SocketAddr::new(*ip, node.rsl_port), node.effective_learn_port());
         net.set_addresses(now, node.id, self.resolver.addresses(node.id));
         true
     }

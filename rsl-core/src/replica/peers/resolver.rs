@@ -7,14 +7,13 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::net::address::real_ip;
 use crate::replica::api::{LookUps, StateMachine, Unresolved, addresses, default_resolve};
-use crate::replica::shared::{LoopMessage, Mailbox};
+use crate::replica::shared::{Located, LoopMessage, Mailbox};
 use crate::threads::{Next, Signal};
 use crate::types::{LogLimit, MemberId, Node};
 
@@ -39,7 +38,7 @@ pub(crate) struct Resolution {
     /// The peer's entry in the member list.
     configured_node: Node,
     /// The entry that the application returned, with the address that `choice` has in use.
-    resolved_node: Node,
+    resolved: Located,
     choice: AddressChoice,
 }
 
@@ -64,8 +63,8 @@ struct State {
     /// The address choice of each resolved peer. It survives a change of the configuration, so that an
     /// address that works stays in use.
     choices: BTreeMap<MemberId, AddressChoice>,
-    /// The resolved entry of each peer. The map is cleared when the configuration changes, because the new
-    /// entry may differ in its ports or its name.
+    /// The entry that the application returned for each peer. The map is cleared when the configuration
+    /// changes, because the new entry may differ in its ports or its name.
     resolved_nodes: BTreeMap<MemberId, Node>,
     /// The number of pending calls of [`Resolver::resolve_pending`]. The resolver thread pauses while this is
     /// above zero.
@@ -97,7 +96,7 @@ enum Cause {
     /// The address in use does not answer.
     Unreachable,
     /// A message with the peer's id came from this address.
-    Seen(Ipv4Addr),
+    Seen(IpAddr),
 }
 
 /// The addresses that a peer may have, and the one that is in use.
@@ -105,21 +104,21 @@ enum Cause {
 struct AddressChoice {
     /// The address in the peer's entry in the member list. It is unspecified if the peer has only a name.
     configured_ip: Ipv4Addr,
-    ip_in_use: Ipv4Addr,
+    ip_in_use: IpAddr,
     /// Whether `ip_in_use` is the only address that may be used. That is so if the peer has no host name, or
     /// the application has replaced its configured address.
     is_fixed: bool,
     /// When `ip_in_use` last replaced another address.
     changed_at: Option<Instant>,
     /// The addresses of the peer's host name, as far as they are known.
-    name_addresses: Vec<Ipv4Addr>,
+    name_addresses: Vec<IpAddr>,
     /// When the resolver last looked up the peer's host name. Its usual call to the application does not
     /// count.
     name_looked_up_at: Option<Instant>,
 }
 
 impl AddressChoice {
-    fn new(configured_ip: Ipv4Addr, ip_in_use: Ipv4Addr) -> AddressChoice {
+    fn new(configured_ip: Ipv4Addr, ip_in_use: IpAddr) -> AddressChoice {
         AddressChoice {
             configured_ip,
             ip_in_use,
@@ -130,19 +129,12 @@ impl AddressChoice {
         }
     }
 
-    fn switch_to(&mut self, ip: Ipv4Addr) {
+    fn switch_to(&mut self, ip: IpAddr) {
         if ip != self.ip_in_use {
             self.ip_in_use = ip;
             self.changed_at = Some(Instant::now());
         }
     }
-}
-
-/// What the application has answered when it was asked for the address of a peer.
-struct ApplicationAnswer {
-    node: Node,
-    /// All addresses of the host name if the application has used the built-in look-up, and otherwise none.
-    built_in_addresses: Vec<Ipv4Addr>,
 }
 
 impl Resolver {
@@ -152,7 +144,7 @@ impl Resolver {
 
     /// Restores the peer addresses from before a restart in place, and returns the restored peers. Each
     /// address is used until a new look-up replaces it.
-    pub(crate) fn inherit(&self, members: &[Node]) -> Vec<Node> {
+    pub(crate) fn inherit(&self, members: &[Node]) -> Vec<Located> {
         let mut state = self.state.lock();
         let mut kept = self.kept.lock();
         // A promotion or a demotion does not change the address of a member.
@@ -164,7 +156,7 @@ impl Resolver {
         for (id, resolution) in kept.iter() {
             if let Entry::Vacant(entry) = state.choices.entry(*id) {
                 entry.insert(resolution.choice.clone());
-                restored.push(resolution.resolved_node.clone());
+                restored.push(resolution.resolved.clone());
             }
         }
         restored
@@ -189,7 +181,7 @@ impl Resolver {
 
     /// Returns all addresses among which the resolver chooses for a peer. The list is empty if it has no
     /// choice.
-    pub(crate) fn addresses(&self, member: MemberId) -> Vec<Ipv4Addr> {
+    pub(crate) fn addresses(&self, member: MemberId) -> Vec<IpAddr> {
         let state = self.state.lock();
         match state.choices.get(&member) {
             Some(choice) if !choice.is_fixed => {
@@ -201,7 +193,7 @@ impl Resolver {
 
     /// Reports that a message from the peer `node` came from the unexpected address `seen`. The resolver then
     /// checks whether the peer's host name resolves to `seen`.
-    pub(crate) fn heard_from(&self, node: Node, seen: Ipv4Addr) {
+    pub(crate) fn heard_from(&self, node: Node, seen: IpAddr) {
         if !node.host().is_empty() && !self.was_looked_up_recently(node.id) {
             self.schedule(node, Cause::Seen(seen));
         }
@@ -248,13 +240,12 @@ impl Resolver {
     /// in use [API-104].
     pub(crate) fn node(&self, configured: &Node) -> Node {
         let state = self.state.lock();
-        let node = state.resolved_nodes.get(&configured.id).cloned().unwrap_or_else(|| {
-            let ip = state.choices.get(&configured.id).map_or(configured.ip, |choice| choice.ip_in_use);
-            Node { ip, ..configured.clone() }
-        });
-        // An IPv6 address is represented by a stand-in, which would mean nothing to the application.
-        let ip = if real_ip(node.ip).is_ipv6() { configured.ip } else { node.ip };
-        Node { ip, learn_port: node.effective_learn_port(), ..node }
+        let node = state.resolved_nodes.get(&configured.id).unwrap_or(configured);
+        let ip = match state.choices.get(&configured.id).map(|choice| choice.ip_in_use) {
+            Some(IpAddr::V4(ip)) => ip,
+            Some(IpAddr::V6(_)) | None => configured.ip,
+        };
+        Node { ip, learn_port: node.effective_learn_port(), ..node.clone() }
     }
 
     /// Tells the resolver thread to end after its current look-up.
@@ -320,12 +311,12 @@ impl Resolver {
         }
         state.pending.remove(&node.id);
         // The application may change any field of the entry, but the id must stay.
-        resolution.resolved_node.id = node.id;
+        resolution.resolved.node.id = node.id;
         self.kept.lock().insert(node.id, resolution.clone());
         state.choices.insert(node.id, resolution.choice);
-        state.resolved_nodes.insert(node.id, resolution.resolved_node.clone());
+        state.resolved_nodes.insert(node.id, resolution.resolved.node.clone());
         drop(state);
-        mailbox.post(LoopMessage::Resolved(resolution.resolved_node));
+        mailbox.post(LoopMessage::Resolved(resolution.resolved));
     }
 
     fn warn(&self, node: &Node, look_up_error: Option<String>) {
@@ -344,22 +335,23 @@ impl Resolver {
 
     /// Finds the addresses of a peer, and chooses one.
     fn resolve(&self, machine: Option<&dyn StateMachine>, node: &Node, cause: Cause) -> Option<Resolution> {
-        let answer = ask_with_all_addresses(machine, node)?;
+        let (answer, built_in_addresses) = ask_application(machine, node);
+        let answer = answer?;
         let previous = self.state.lock().choices.get(&node.id).cloned();
 
         let has_name = !node.host().is_empty();
         let has_address = !node.ip.is_unspecified();
-        let is_overridden_by_application = has_address && answer.node.ip != node.ip;
+        let is_overridden_by_application = has_address && answer.ip != node.ip;
         let choice = if is_overridden_by_application || !has_name {
-            AddressChoice { is_fixed: true, ..AddressChoice::new(node.ip, answer.node.ip) }
+            AddressChoice { is_fixed: true, ..AddressChoice::new(node.ip, answer.ip) }
         } else if has_address {
             self.choose_with_address_and_name(machine, node, cause, previous)
         } else {
-            self.choose_with_name_only(machine, node, cause, previous, &answer)
+            self.choose_with_name_only(machine, node, cause, previous, answer.ip, built_in_addresses)
         };
 
-        let resolved_node = Node { ip: choice.ip_in_use, ..answer.node };
-        Some(Resolution { configured_node: node.clone(), resolved_node, choice })
+        let resolved = Located { ip: choice.ip_in_use, ..answer };
+        Some(Resolution { configured_node: node.clone(), resolved, choice })
     }
 
     /// Chooses the address of a peer that has both a configured address and a host name. The application has
@@ -377,12 +369,12 @@ impl Resolver {
             Cause::Closed | Cause::Unreachable => previous.is_some(),
             Cause::Seen(_) => true,
         };
-        let mut choice = resume_choice(previous, node.ip, node.ip);
+        let mut choice = resume_choice(previous, node.ip, node.ip.into());
 
         // Try another address only after a fresh look-up of the name.
         let ip = if needs_name && !self.was_looked_up_recently(node.id) {
             choice.name_looked_up_at = Some(Instant::now());
-            choice.name_addresses = addresses_of_name(machine, node, node.ip);
+            choice.name_addresses = addresses_of_name(machine, node, node.ip.into());
             choose_address(&candidate_addresses(node.ip, &choice.name_addresses), choice.ip_in_use, cause)
         } else {
             keep_if_listed(&candidate_addresses(node.ip, &choice.name_addresses), choice.ip_in_use)
@@ -391,25 +383,24 @@ impl Resolver {
         choice
     }
 
-    /// Chooses the address of a peer that has only a host name. The application's `answer` is a fresh look-up
-    /// of that name.
+    /// Chooses the address of a peer that has only a host name. The application's `answered_ip` comes from a
+    /// fresh look-up of that name.
     fn choose_with_name_only(
         &self,
         machine: Option<&dyn StateMachine>,
         node: &Node,
         cause: Cause,
         previous: Option<AddressChoice>,
-        answer: &ApplicationAnswer,
+        answered_ip: IpAddr,
+        built_in_addresses: Vec<IpAddr>,
     ) -> AddressChoice {
-        let answered_ip = answer.node.ip;
         let was_resolved_before = previous.is_some();
         let mut choice = resume_choice(previous, node.ip, answered_ip);
 
         // The built-in look-up finds all addresses of the name. If the application used its own name service
         // instead, only one address is known.
-        let knows_all_addresses = answer.built_in_addresses.contains(&answered_ip);
-        choice.name_addresses =
-            if knows_all_addresses { answer.built_in_addresses.clone() } else { vec![answered_ip] };
+        let knows_all_addresses = built_in_addresses.contains(&answered_ip);
+        choice.name_addresses = if knows_all_addresses { built_in_addresses } else { vec![answered_ip] };
 
         // To judge the address that a message came from, the resolver needs all addresses of the name.
         let checks_seen_address = matches!(cause, Cause::Seen(_)) && !self.was_looked_up_recently(node.id);
@@ -482,7 +473,7 @@ fn as_voter(node: &Node) -> Node {
 fn resume_choice(
     previous: Option<AddressChoice>,
     configured_ip: Ipv4Addr,
-    first_ip: Ipv4Addr,
+    first_ip: IpAddr,
 ) -> AddressChoice {
     match previous {
         Some(previous) if !previous.is_fixed => previous,
@@ -491,9 +482,9 @@ fn resume_choice(
 }
 
 /// The addresses in `name_addresses`, followed by the configured address if there is one, without duplicates.
-fn candidate_addresses(configured_ip: Ipv4Addr, name_addresses: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
+fn candidate_addresses(configured_ip: Ipv4Addr, name_addresses: &[IpAddr]) -> Vec<IpAddr> {
     let mut candidates = Vec::new();
-    for &ip in name_addresses.iter().chain([&configured_ip]) {
+    for &ip in name_addresses.iter().chain([&configured_ip.into()]) {
         if !ip.is_unspecified() && !candidates.contains(&ip) {
             candidates.push(ip);
         }
@@ -502,7 +493,7 @@ fn candidate_addresses(configured_ip: Ipv4Addr, name_addresses: &[Ipv4Addr]) -> 
 }
 
 /// Chooses the next address to use from `all` addresses of a peer. `used` is the address in use so far.
-fn choose_address(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
+fn choose_address(all: &[IpAddr], used: IpAddr, cause: Cause) -> IpAddr {
     match cause {
         Cause::Seen(seen) if all.contains(&seen) => seen,
         // Take the next higher address, or else the lowest. The order is numerical, because a name server may
@@ -517,26 +508,15 @@ fn choose_address(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
 }
 
 /// Keeps the address in use, unless it is no longer among `all` addresses of the peer and there is another.
-fn keep_if_listed(all: &[Ipv4Addr], used: Ipv4Addr) -> Ipv4Addr {
+fn keep_if_listed(all: &[IpAddr], used: IpAddr) -> IpAddr {
     if all.contains(&used) { used } else { all.first().copied().unwrap_or(used) }
-}
-
-/// Like [`ask_application`], but also returns all addresses of the host name if the application has used the
-/// built-in look-up.
-fn ask_with_all_addresses(machine: Option<&dyn StateMachine>, node: &Node) -> Option<ApplicationAnswer> {
-    let (answer, built_in_addresses) = LookUps::record_addresses(|| ask_application(machine, node));
-    Some(ApplicationAnswer { node: answer?, built_in_addresses })
 }
 
 /// Finds the addresses of a peer's host name, ignoring its configured address. `resolved_ip` is what the
 /// application has returned for the peer's unchanged entry.
-fn addresses_of_name(
-    machine: Option<&dyn StateMachine>,
-    node: &Node,
-    resolved_ip: Ipv4Addr,
-) -> Vec<Ipv4Addr> {
+fn addresses_of_name(machine: Option<&dyn StateMachine>, node: &Node, resolved_ip: IpAddr) -> Vec<IpAddr> {
     let name_only = Node { ip: Ipv4Addr::UNSPECIFIED, ..node.clone() };
-    let (from_application, mut all) = LookUps::record_addresses(|| ask_application(machine, &name_only));
+    let (from_application, mut all) = ask_application(machine, &name_only);
     // The application has not used the built-in look-up, or that has found nothing.
     if all.is_empty() {
         all = addresses(node);
@@ -550,16 +530,29 @@ fn addresses_of_name(
     all
 }
 
-/// Asks the application for the address of `node`. Uses the built-in resolver if there is no `machine`.
-fn ask_application(machine: Option<&dyn StateMachine>, node: &Node) -> Option<Node> {
+/// Asks the application for the address of `node`. Uses the built-in resolver if there is no `machine`. Also
+/// returns all addresses that the built-in look-up has found, if it was used.
+fn ask_application(machine: Option<&dyn StateMachine>, node: &Node) -> (Option<Located>, Vec<IpAddr>) {
     // Pass the effective learn port to the application, which may change it.
-    let mut resolved = Node { learn_port: node.effective_learn_port(), ..as_voter(node) };
-    let usable = match machine {
-        Some(machine) => machine.resolve_node(&mut resolved),
-        None => default_resolve(&mut resolved),
-    };
-    let has_address = !resolved.ip.is_unspecified() && resolved.rsl_port != 0;
-    if usable && has_address { Some(resolved) } else { None }
+    let mut node = Node { learn_port: node.effective_learn_port(), ..as_voter(node) };
+    let (usable, mut found) = LookUps::record_addresses(|| match machine {
+        Some(machine) => machine.resolve_node(&mut node),
+        None => default_resolve(&mut node),
+    });
+    if !usable || node.rsl_port == 0 {
+        return (None, found);
+    }
+    if !node.ip.is_unspecified() {
+        return (Some(Located::as_listed(&node)), found);
+    }
+
+    // The answer has no room for an IPv6 address. The application may have called the built-in look-up
+    // earlier or on another thread, so that nothing is recorded [API-94].
+    if found.is_empty() {
+        found = addresses(&node);
+    }
+    let ip = found.iter().copied().find(IpAddr::is_ipv6);
+    (ip.map(|ip| Located { node, ip }), found)
 }
 
 #[cfg(test)]

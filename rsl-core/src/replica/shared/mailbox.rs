@@ -12,11 +12,12 @@ use parking_lot::Mutex;
 
 use super::health::PeerHealth;
 use super::reading::LoopReading;
+use super::run::Located;
 use crate::engine::{Absence, Event, Origin, Probe, Status, StopReason};
 use crate::node::{Cookie, Order, Refused, Written};
 use crate::runtime::ThreadGroup;
 use crate::storage::LogWriteError;
-use crate::types::{Decree, MemberId, MemberSet, Node};
+use crate::types::{Decree, MemberId, MemberSet};
 use crate::wire::Message;
 use crate::wire::admin::Findings;
 
@@ -46,7 +47,7 @@ pub(crate) enum LoopMessage {
         answer: Sender<Bytes>,
     },
     /// The resolver has found an address.
-    Resolved(Node),
+    Resolved(Located),
     /// The result of writing the identity file.
     Identity(std::io::Result<()>),
     /// The result of a check of the member directory.
@@ -61,7 +62,7 @@ pub(crate) enum LoopMessage {
         done: Sender<Result<(), Refused>>,
     },
     /// A request for the learn ports from which a state can be copied. The primary's port comes last.
-    Sources(Sender<Vec<std::net::SocketAddrV4>>),
+    Sources(Sender<Vec<std::net::SocketAddr>>),
     /// Passes a proposed member list and the members' status replies to the node. The reply lists the members
     /// that would not participate, each with the reason.
     Introduce(Arc<MemberSet>, Vec<Probe>, Sender<Vec<(MemberId, Absence)>>),

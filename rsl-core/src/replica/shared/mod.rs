@@ -16,5 +16,5 @@ pub(crate) use histogram::Histogram;
 pub(crate) use mailbox::{Ending, LoopMessage, Mailbox};
 pub(crate) use reading::{LoopReading, Reading, Replicas, STUCK_AFTER};
 pub(crate) use reads::ReadCompletion;
-pub(crate) use run::{Life, Shared, Watcher};
+pub(crate) use run::{Life, Located, Shared, Watcher};
 pub use stats::{Span, Stats};

@@ -5,7 +5,7 @@
 //! handle then continues with a new run. An *unload* is the stop that the application asks for.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver};
@@ -24,6 +24,20 @@ use crate::node::{CallbackLock, NodeState, Refused, RequestQueue, Stopwatch};
 use crate::runtime::Runtime;
 use crate::settings::{Config, Setup, WallClock};
 use crate::types::{Instant, MemberId, Node};
+
+/// A member's entry with the IP address in use, for which the entry has no room if it is an IPv6 address.
+#[derive(Clone, Debug)]
+pub(crate) struct Located {
+    pub(crate) node: Node,
+    /// Replaces `node.ip`. It is unspecified if the host name has not been looked up.
+    pub(crate) ip: IpAddr,
+}
+
+impl Located {
+    pub(crate) fn as_listed(node: &Node) -> Located {
+        Located { node: node.clone(), ip: node.ip.into() }
+    }
+}
 
 /// The replica's monotonic clock.
 #[derive(Clone, Copy, Debug)]
@@ -86,7 +100,7 @@ pub(crate) struct Shared {
     /// The port that the starting replica is trying to listen on.
     pub(crate) awaited_port: Mutex<Option<SocketAddr>>,
     /// Each peer with its most recently resolved address.
-    pub(crate) resolved: Mutex<BTreeMap<MemberId, Node>>,
+    pub(crate) resolved: Mutex<BTreeMap<MemberId, Located>>,
     pub(crate) execution: ExecutionQueue,
     pub(crate) reads: FastReads,
     pub(crate) mailbox: Mailbox,
@@ -415,6 +429,11 @@ impl Shared {
         if let Some(reason) = self.note_failure(why) {
             self.stop(reason);
         }
+    }
+
+    /// The member of `node` at its most recently resolved address, or else at the listed one.
+    pub(crate) fn locate(&self, node: &Node) -> Located {
+        self.resolved.lock().get(&node.id).cloned().unwrap_or_else(|| Located::as_listed(node))
     }
 
     /// Returns false if a test has cut this replica off from that member.

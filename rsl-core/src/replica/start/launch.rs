@@ -179,7 +179,7 @@ fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
     };
 
     // While a port is being opened, the health check reports it as `awaited_port`.
-    let [packet_port, learn_port] = setup.listeners().map(crate::net::address::real);
+    let [packet_port, learn_port] = setup.listeners();
     *shared.awaited_port.lock() = Some(packet_port);
     let mut net = listen(setup, loop_place)?;
     // Raise the message limit to fit the last accepted vote, which may exceed the configured limit. An

@@ -1,7 +1,7 @@
 //! A primary whose application has no snapshots, as the source of a state on disk.
 
 use std::io::{self, Write};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl StateMachine for Store {
 fn a_primary_stops_executing_for_a_copy_only_if_no_other_source_is_at_work() {
     let (place, store) = (TestDirectory::new(), Arc::new(Store::default()));
     let (node, tls) = (place.node(0), Tls::process());
-    let port = SocketAddrV4::new(node.ip, node.effective_learn_port());
+    let port = SocketAddr::new(node.ip.into(), node.effective_learn_port());
     let members = MemberSet { nodes: vec![node.clone()], ..MemberSet::default() };
     let setup = Setup::new(place.config().build().unwrap(), ProtocolVersion::V6, node).members(members);
     let replica = Replica::start(setup, Arc::clone(&store) as _).unwrap();

@@ -1,10 +1,10 @@
 //! A copy that breaks off continues, also after a restart, but only with the same bytes [XFER-55].
 
-use std::net::SocketAddrV4;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::*;
 
-const SOURCE: SocketAddrV4 = SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 4001);
+const SOURCE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 4001);
 
 /// A source whose checkpoint has two blocks, the first of which is filled with this byte.
 fn source(fill: u8) -> (MemDisk, Vec<u8>) {

@@ -82,7 +82,7 @@ fn engine_settings() -> Parameters {
 fn answers(recovered: Recovered, message: Message) -> Vec<Message> {
     let now = Instant(1_000_000_000);
     let mut engine = Engine::open(engine_settings(), recovered.into(), 1, now);
-    let address = std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 50_000);
+    let address = std::net::SocketAddr::new(std::net::Ipv4Addr::LOCALHOST.into(), 50_000);
     let from = Origin { connection: ConnectionId(1), direction: Direction::Inbound, address };
     let mut outbox = Outbox::default();
     let mut sent = Vec::new();

@@ -4,11 +4,11 @@
 //! one sync tells that the checkpoint would not survive a power failure.
 
 use std::io::{self, Read};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::*;
 
-const SOURCE: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 4001);
+const SOURCE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 4001);
 const MIB: usize = 1 << 20;
 /// Syncs begin after 1, 2 and 3 MiB. Each ends when the next one begins.
 const STATE_LEN: usize = 3 * MIB + MIB / 2;

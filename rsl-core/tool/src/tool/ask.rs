@@ -4,13 +4,12 @@
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::mpsc;
 use std::time::Duration;
 
 use rsl_core::replica::Tls;
 use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
-use rsl_core_net::address::{real, stand_in};
 use rsl_core_net::admin::{self, Way};
 use rsl_core_net::hosts::HEAD_START;
 use rsl_core_net::learn::{self, LearnCanceller, LearnError, LearnTimeouts, status_announced};
@@ -89,18 +88,17 @@ pub(crate) fn for_all<T: Sync, A: Send>(
 
 /// Queries the replica at `HOST:PORT`, and returns its learn port too. The port may be its packet port, if
 /// the learn port is the next one.
-pub(crate) fn find(name: &str, timeout: Duration) -> Result<(SocketAddrV4, Answer), String> {
-    let addresses = resolve(name)?;
-    let addresses = addresses.iter().map(|address| SocketAddrV4::new(stand_in(address.ip()), address.port()));
+pub(crate) fn find(name: &str, timeout: Duration) -> Result<(SocketAddr, Answer), String> {
+    let addresses = resolve(name)?.into_iter().map(rsl_core_net::canonical);
     find_among(addresses, timeout).unwrap_or_else(|| Err(format!("{name} has no address")))
 }
 
 /// Takes the first answer at any of these addresses, or else the error of the first address. One that is
 /// silent delays the next one only a little.
 fn find_among(
-    addresses: impl Iterator<Item = SocketAddrV4>,
+    addresses: impl Iterator<Item = SocketAddr>,
     timeout: Duration,
-) -> Option<Result<(SocketAddrV4, Answer), String>> {
+) -> Option<Result<(SocketAddr, Answer), String>> {
     let (sender, results) = mpsc::channel();
     let mut errors = BTreeMap::new();
 
@@ -135,7 +133,7 @@ fn find_among(
 
 /// Queries `given` as a learn port. If it stays silent, it may be a packet port, so the next port is asked
 /// too, and the first answer wins.
-fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answer), String> {
+fn find_at(given: SocketAddr, timeout: Duration) -> Result<(SocketAddr, Answer), String> {
     let (sender, receiver) = mpsc::channel();
     let at_given = sender.clone();
     // Nobody waits for one of these threads once the other has an answer.
@@ -144,7 +142,7 @@ fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answ
     };
     start(Box::new(move || drop(at_given.send(query_status(given, timeout).map(|answer| (given, answer))))))?;
 
-    let next = SocketAddrV4::new(*given.ip(), given.port().wrapping_add(1));
+    let next = SocketAddr::new(given.ip(), given.port().wrapping_add(1));
     let mut early = receiver.recv_timeout(USUAL_ANSWER_TIME);
     if early.is_err() {
         let sender = sender.clone();
@@ -174,16 +172,16 @@ fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answ
     // Without an answer, nothing tells which of the replica's two ports the user has given.
     found.map_err(|error| match error {
         LearnError::Io { error, .. } if error.kind() == std::io::ErrorKind::TimedOut => {
-            format!("port {}: no answer in time; it hangs, or this is its packet port", real(given))
+            format!("port {given}: no answer in time; it hangs, or this is its packet port")
         }
-        LearnError::Io { error, .. } => format!("port {}: {error}", real(given)),
+        LearnError::Io { error, .. } => format!("port {given}: {error}"),
         error => error.to_string(),
     })
 }
 
 /// Spares the wait for [`PACKET_PORT_SILENCE`] if `given` acts like a packet port, and the replica at `next`
 /// announces it as its own. A slow learn port answers the test, so its neighbour gets no query.
-fn query_beside_packet_port(given: SocketAddrV4, next: SocketAddrV4) -> Option<Answer> {
+fn query_beside_packet_port(given: SocketAddr, next: SocketAddr) -> Option<Answer> {
     let query = Message::StatusQuery(header(Decree::ZERO));
     if !learn::hangs_up_on(given, &query, timeouts(PACKET_PORT_SILENCE)) {
         return None;
@@ -193,8 +191,8 @@ fn query_beside_packet_port(given: SocketAddrV4, next: SocketAddrV4) -> Option<A
 
 /// The answer at `learn_port`, unless it comes from a replica that announces another packet port.
 fn query_as_learn_port_of(
-    packet_port: SocketAddrV4,
-    learn_port: SocketAddrV4,
+    packet_port: SocketAddr,
+    learn_port: SocketAddr,
     timeout: Duration,
 ) -> Option<Answer> {
     let answer = query_status(learn_port, timeout).ok()?;
@@ -204,7 +202,7 @@ fn query_as_learn_port_of(
     is_same_replica.then_some(answer)
 }
 
-pub(crate) fn query_status(port: SocketAddrV4, timeout: Duration) -> Result<Answer, LearnError> {
+pub(crate) fn query_status(port: SocketAddr, timeout: Duration) -> Result<Answer, LearnError> {
     let query = Message::StatusQuery(header(Decree::ZERO));
     let (status, announcement) = status_announced(port, &query, timeouts(timeout))?;
     Ok(Answer { status, announcement })
@@ -273,12 +271,12 @@ pub(crate) fn describe(way: Way<'_>, timeout: Duration) -> Result<Description, S
 }
 
 /// The description of a replica at its learn port, if it gives one.
-pub(crate) fn describe_at(port: SocketAddrV4, answer: &Answer, timeout: Duration) -> Option<Description> {
+pub(crate) fn describe_at(port: SocketAddr, answer: &Answer, timeout: Duration) -> Option<Description> {
     if answer.is_legacy() { None } else { describe(Way::Port(port, &Tls::process()), timeout).ok() }
 }
 
 /// The findings of a replica at its learn port, if it gives any.
-pub(crate) fn findings_at(port: SocketAddrV4, answer: &Answer, timeout: Duration) -> Option<Findings> {
+pub(crate) fn findings_at(port: SocketAddr, answer: &Answer, timeout: Duration) -> Option<Findings> {
     if answer.is_legacy() || answer.lacks_features() {
         return None;
     }
@@ -302,7 +300,7 @@ pub(crate) fn release(answer: &Answer, findings: Option<&Findings>) -> String {
 /// The members in the checkpoint of a replica, if they are those of its present configuration. Legacy has no
 /// other way to tell them.
 pub(crate) fn members_in_checkpoint(
-    port: SocketAddrV4,
+    port: SocketAddr,
     status: &StatusResponse,
     timeout: Duration,
 ) -> Option<MemberSet> {
@@ -349,17 +347,17 @@ pub(crate) fn first_decree(decree: u64) -> String {
 #[cfg(test)]
 mod tests {
     use std::io::{ErrorKind, Write as _};
-    use std::net::TcpListener;
+    use std::net::{Ipv4Addr, TcpListener};
 
     use super::*;
 
     /// The address of a port, its listener, and that of the next port.
-    fn neighbours() -> (SocketAddrV4, TcpListener, TcpListener) {
+    fn neighbours() -> (SocketAddr, TcpListener, TcpListener) {
         let bind = |port| TcpListener::bind(("127.0.0.1", port)).ok();
         let pair = |_| {
             let first = bind(0)?;
             let port = first.local_addr().ok()?.port();
-            Some((SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, port), first, bind(port.checked_add(1)?)?))
+            Some((SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port), first, bind(port.checked_add(1)?)?))
         };
         (0..100).find_map(pair).unwrap()
     }
@@ -368,7 +366,7 @@ mod tests {
     fn the_next_port_is_asked_early_only_if_the_given_one_hangs_up() {
         for hangs_up in [true, false] {
             let (given, listener, next) = neighbours();
-            let next_port = SocketAddrV4::new(*given.ip(), given.port() + 1);
+            let next_port = SocketAddr::new(given.ip(), given.port() + 1);
             let asking = std::thread::spawn(move || query_beside_packet_port(given, next_port));
             let (mut connection, _) = listener.accept().unwrap();
             connection.read_to_end(&mut Vec::new()).unwrap();

@@ -36,7 +36,7 @@ fn silent_connections_are_closed() {
 /// non-member is ended. A member is recognized by its address or by the id in its request [HARD-103].
 #[test]
 fn members_are_served_first() {
-    let members = vec![(MemberId::from_number(1), Ipv4Addr::new(127, 0, 9, 9))];
+    let members = vec![(MemberId::from_number(1), [127, 0, 9, 9].into())];
     let big = Source { checkpoint: Some((5, vec![3; 40 << 20])), members, ..Source::default() };
     // Wine does not always wake a blocked send when its socket is shut down. The timeout ends it there.
     let send_timeout = if cfg!(windows) { Duration::from_secs(5) } else { NEVER };

@@ -9,11 +9,11 @@ use crate::tls::Tls;
 struct WithLanes(Source, Option<Arc<dyn Lanes>>);
 
 impl LearnSource for WithLanes {
-    fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes> {
+    fn status(&self, query: &Header, from: SocketAddr) -> Option<Bytes> {
         self.0.status(query, from)
     }
 
-    fn members(&self) -> Vec<(MemberId, Ipv4Addr)> {
+    fn members(&self) -> Vec<(MemberId, IpAddr)> {
         self.0.members()
     }
 
@@ -38,7 +38,7 @@ fn copies_take_the_lane() {
     for (last, accepts) in [(80, true), (81, false)] {
         let lanes = Arc::new(Sockets::default());
         let sent = lanes.sent.clone();
-        let members = vec![(MemberId::from_number(1), Ipv4Addr::LOCALHOST)];
+        let members = vec![(MemberId::from_number(1), Ipv4Addr::LOCALHOST.into())];
         let source = Source { checkpoint: Some((5, content.clone())), members, ..Source::default() };
         let source = Arc::new(WithLanes(source, accepts.then_some(lanes as _)));
         let server = LearnServer::start(settings(last), source, &AtomicBool::new(false)).unwrap();

@@ -8,7 +8,7 @@ use crate::tls::fixture::{Authority, OTHER_SECRET, SECRET, pinned, with_secrets}
 struct Protected(Source, Tls);
 
 impl LearnSource for Protected {
-    fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes> {
+    fn status(&self, query: &Header, from: SocketAddr) -> Option<Bytes> {
         self.0.status(query, from)
     }
 
@@ -128,7 +128,7 @@ fn a_silent_peer_ends_at_its_timeout() {
     assert_eq!(silent.read(&mut [0; 8]).unwrap_or(0), 0, "closed by the server");
 
     let mute = TcpListener::bind((Ipv4Addr::new(127, 0, 1, 72), 0)).unwrap();
-    let std::net::SocketAddr::V4(address) = mute.local_addr().unwrap() else { unreachable!() };
+    let address = mute.local_addr().unwrap();
     let timeouts = LearnTimeouts { receive: short, ..timeouts() };
     let error = status_with(address, &query, timeouts, &client).unwrap_err();
     assert!(error.to_string().contains("in time"), "{error}");
@@ -166,7 +166,7 @@ fn a_certificate_passes_on_the_move_of_its_own_member_only() {
 
     struct Obliging(Tls);
     impl LearnSource for Obliging {
-        fn status(&self, _: &Header, _: SocketAddrV4) -> Option<Bytes> {
+        fn status(&self, _: &Header, _: SocketAddr) -> Option<Bytes> {
             None
         }
 
@@ -190,7 +190,7 @@ fn a_certificate_passes_on_the_move_of_its_own_member_only() {
         let id = MemberId::from_number(number);
         let moved = Node {
             id,
-            ip: *server.local_address().ip(),
+            ip: Ipv4Addr::new(127, 0, 1, 74),
             rsl_port: 1,
             learn_port: 0,
             app_port: 0,

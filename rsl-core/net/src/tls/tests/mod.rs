@@ -11,7 +11,7 @@ mod windows;
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 
 use super::fixture::{Authority, Identity, Place};
 #[cfg(unix)]
@@ -47,7 +47,7 @@ impl Write for Pipe {
 
 /// A whole handshake in memory.
 fn connect(client: &Tls, server: &Tls) -> io::Result<()> {
-    let mut client = Session::client(client, SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1))?.unwrap();
+    let mut client = Session::client(client, SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 1))?.unwrap();
     let mut server = Session::server(server)?.unwrap();
     let (mut near, mut far) = (Pipe::default(), Pipe::default());
     for _ in 0..10 {
@@ -66,7 +66,7 @@ struct Link([(Session, Pipe); 2]);
 impl Link {
     /// Both ends have taken their settings, and sent nothing yet.
     fn new(client: &Tls, server: &Tls) -> Link {
-        let client = Session::client(client, SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1));
+        let client = Session::client(client, SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 1));
         Link([client, Session::server(server)].map(|session| (session.unwrap().unwrap(), Pipe::default())))
     }
 

@@ -1,6 +1,6 @@
 //! Tests of the acceptance algorithm.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -151,7 +151,7 @@ fn no_server_name_is_sent() {
     let authority = Authority::new("root");
     let own = authority.issue("own");
     let (tls, _place) = crate::tls::fixture::pinned(&own, &own);
-    let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1);
+    let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 1);
     let mut hello = Vec::new();
     Session::client(&tls, address).unwrap().unwrap().flush(&mut hello).unwrap();
     let mut acceptor = rustls::server::Acceptor::default();

@@ -2,7 +2,7 @@
 //! enough [XFER-26].
 
 use std::collections::VecDeque;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 
 use crate::engine::{CheckpointInfo, Limits, Origin};
 use crate::files::Files;
@@ -17,7 +17,7 @@ use crate::wire::{Announcement, Header, Join, LogRange, Message};
 #[derive(Debug, Default)]
 pub(crate) struct Inviters {
     /// The newest comes first.
-    learn_ports: VecDeque<SocketAddrV4>,
+    learn_ports: VecDeque<SocketAddr>,
 }
 
 impl Inviters {
@@ -30,10 +30,10 @@ impl Inviters {
         announcement: &Announcement,
         limits: &Limits,
     ) {
-        let port = SocketAddrV4::new(*from.address.ip(), join.learn_port);
+        let port = SocketAddr::new(from.address.ip(), join.learn_port);
         // If this replica has no set identity, the sender's id and address must match a member that is listed
         // in this replica's checkpoint.
-        let is_inviter = |node: &Node| (node.id, node.ip) == (join.header.member, *port.ip());
+        let is_inviter = |node: &Node| node.id == join.header.member && node.ip == port.ip();
         let own_set = *state.set_identity.lock();
         let is_of_this_set = match own_set {
             Some(_) => announcement.claim.settled == own_set,
@@ -47,7 +47,7 @@ impl Inviters {
 
     /// Removes and returns the addresses of the replicas that have sent an invitation. Each address is used
     /// only once, because another set may take it over later.
-    pub(crate) fn take(&mut self) -> impl Iterator<Item = SocketAddrV4> {
+    pub(crate) fn take(&mut self) -> impl Iterator<Item = SocketAddr> {
         self.learn_ports.drain(..)
     }
 
@@ -61,7 +61,7 @@ impl Inviters {
 #[derive(Debug)]
 pub struct Sources {
     /// The learn ports of the peers.
-    pub peers: Vec<SocketAddrV4>,
+    pub peers: Vec<SocketAddr>,
     pub(crate) own: MemberId,
     pub(crate) version: ProtocolVersion,
     /// The highest ballot in the copied checkpoint is raised to at least this value.

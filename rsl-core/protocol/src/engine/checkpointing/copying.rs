@@ -2,7 +2,7 @@
 //! and so its clients. The primary polls the members' status until one has a checkpoint that is new enough,
 //! and then fetches it in the background. A witness does the same, because it has no state to save [V7-72].
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::{Checkpointing, PendingSave};
@@ -84,7 +84,7 @@ impl Checkpointing {
         &mut self,
         cx: &Context,
         out: &mut Emitter,
-        from: SocketAddrV4,
+        from: SocketAddr,
         log: &LogRange,
     ) {
         let Some(newest_request) = self.copy_decree else { return };

@@ -6,7 +6,7 @@ mod cluster;
 pub(super) use cluster::Cluster;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +31,12 @@ pub(super) fn id(number: u64) -> MemberId {
 
 pub(super) fn ip(number: u64) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, 0, u8::try_from(number).unwrap())
+}
+
+/// The reverse of [`ip`].
+pub(super) fn number_at(address: SocketAddr) -> u8 {
+    let SocketAddr::V4(address) = address else { panic!("no member is at {address}") };
+    address.ip().octets()[3]
 }
 
 pub(super) fn ballot(number: u32, member: u64) -> Ballot {
@@ -104,7 +110,7 @@ pub(super) fn origin(member: u64) -> Origin {
     Origin {
         connection: ConnectionId(member),
         direction: Direction::Inbound,
-        address: SocketAddrV4::new(ip(member), 50000),
+        address: SocketAddr::new(ip(member).into(), 50000),
     }
 }
 
@@ -226,7 +232,7 @@ impl TestReplica {
     pub(super) fn start_learning(&mut self, log: LogRange) -> (FetchId, Message) {
         self.engine.start_learning(Source {
             member: id(2),
-            learn_address: SocketAddrV4::new(ip(2), 20001),
+            learn_address: SocketAddr::new(ip(2).into(), 20001),
             log,
         });
         let mut effects = Vec::new();
@@ -404,6 +410,6 @@ pub(super) fn status_response(position: Position, query: Position, member: u64, 
 
 /// A link that works.
 pub(super) fn link(member: u64, last_send: Option<Instant>) -> PeerLink {
-    let (ip, member) = (ip(member), id(member));
+    let (ip, member) = (ip(member).into(), id(member));
     PeerLink { ip, learn_port: 20001, member, connected: true, unsent: 0, last_send }
 }

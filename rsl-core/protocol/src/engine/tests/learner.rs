@@ -33,7 +33,7 @@ pub(super) fn fetch(replica: &mut TestReplica) -> Option<(FetchId, u8, Option<u6
         FetchKind::Votes => None,
         FetchKind::Checkpoint { decree, .. } => Some(decree.0),
     };
-    Some((fetch, from.ip().octets()[3], decree))
+    Some((fetch, super::harness::number_at(from), decree))
 }
 
 /// Like `fetch`, when the replica has stopped waiting for further answers [XFER-58].

@@ -246,7 +246,7 @@ fn decree_zero_is_not_executed() {
 fn outbound_connections_carry_answers_only() {
     let mut replica = TestReplica::secondary(at(5, 2, 2), ballot(2, 2));
     let on = |member: u64, direction, message| {
-        let address = std::net::SocketAddrV4::new(ip(member), 20000);
+        let address = std::net::SocketAddr::new(ip(member).into(), 20000);
         let from = Origin { connection: ConnectionId(70 + member), direction, address };
         vec![Event::Message { from, message }]
     };

@@ -3,7 +3,7 @@
 use super::*;
 use crate::replica::api::{CookieSink, Execution, StateReader};
 use std::io::Write;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -30,6 +30,15 @@ impl StateMachine for Book {
         }
         if node.host_name == "several" {
             return crate::replica::default_resolve(node);
+        }
+        if node.host_name == "alias" {
+            let mut other = Node { host_name: "several".into(), ..node.clone() };
+            let is_found = crate::replica::default_resolve(&mut other);
+            node.ip = other.ip;
+            return is_found;
+        }
+        if node.host_name == "cached" {
+            return true;
         }
         node.ip = Ipv4Addr::new(10, 0, 0, 7);
         if node.host_name == "old" {
@@ -60,9 +69,9 @@ fn node(id: &str, host: &'static str) -> Node {
 /// elsewhere. An address that neither the configuration nor the name confirms is never used [HARD-104].
 #[test]
 fn the_name_leads() {
-    let ip = |last| Ipv4Addr::new(10, 0, 0, last);
+    let ip = |last| IpAddr::from([10, 0, 0, last]);
     let (configured, new, newer, stranger) = (ip(1), ip(2), ip(3), ip(9));
-    let cases: [(&[Ipv4Addr], Ipv4Addr, Option<Ipv4Addr>, Ipv4Addr); 10] = [
+    let cases: [(&[IpAddr], IpAddr, Option<IpAddr>, IpAddr); 10] = [
         (&[new], configured, Some(new), new),
         (&[newer, new], configured, Some(new), new),
         (&[new], new, Some(configured), configured),
@@ -77,7 +86,7 @@ fn the_name_leads() {
     for (name_addresses, used, seen, expected) in cases {
         let cause = seen.map_or(Cause::Unreachable, Cause::Seen);
         assert_eq!(
-            choose_address(&candidate_addresses(configured, name_addresses), used, cause),
+            choose_address(&candidate_addresses([10, 0, 0, 1].into(), name_addresses), used, cause),
             expected,
             "{name_addresses:?} {used} {seen:?}"
         );
@@ -88,7 +97,7 @@ fn the_name_leads() {
 /// gets a second try.
 #[test]
 fn the_addresses_of_a_name_are_tried_in_turn() {
-    let mut all = [3, 1, 2].map(|last| Ipv4Addr::new(10, 0, 0, last));
+    let mut all = [3, 1, 2].map(|last| IpAddr::from([10, 0, 0, last]));
     let mut used = all[0];
     let tried = [(); 4].map(|()| {
         all.rotate_right(1);
@@ -97,17 +106,17 @@ fn the_addresses_of_a_name_are_tried_in_turn() {
             [Cause::Closed, Cause::Configured].map(|cause| choose_address(&all, used, cause)),
             [used; 2]
         );
-        used.octets()[3]
+        used
     });
-    assert_eq!(tried, [1, 2, 3, 1]);
+    assert_eq!(tried, [1, 2, 3, 1].map(|last| IpAddr::from([10, 0, 0, last])));
 }
 
 /// The application returns the first address of the name. The others count too [HARD-104].
 #[test]
 fn a_peer_that_is_known_by_name_has_all_its_addresses() {
     let (mailbox, book, resolver) = (Mailbox::default(), Book::default(), Resolver::default());
-    let all = [1, 2].map(|last| Ipv4Addr::new(10, 0, 0, last));
-    let mut look_ups = LookUps::new(&Arc::default(), all[0].into());
+    let all = [1, 2].map(|last| IpAddr::from([10, 0, 0, last]));
+    let mut look_ups = LookUps::new(&Arc::default(), all[0]);
     look_ups.pretend("several", &all);
     *resolver.look_ups.lock() = Some(look_ups);
     let peer = node("1", "several");
@@ -121,8 +130,39 @@ fn a_peer_that_is_known_by_name_has_all_its_addresses() {
     assert_eq!(resolver.addresses(peer.id), all);
 }
 
+/// The application calls the built-in look-up for the peer's name or for another one, or repeats an earlier
+/// result of it [API-94].
+#[test]
+fn an_ipv6_address_passes_through_the_application() {
+    let all = ["fd00::1", "fd00::2"].map(|ip| ip.parse().unwrap());
+    for host in ["several", "alias", "cached"] {
+        let (mailbox, book, resolver) = (Mailbox::default(), Book::default(), Resolver::default());
+        let mut look_ups = LookUps::new(&Arc::default(), all[0]);
+        look_ups.pretend("several", &all);
+        look_ups.pretend("cached", &all);
+        *resolver.look_ups.lock() = Some(look_ups);
+        let peer = node("1", host);
+        let next = |cause| {
+            resolver.schedule(peer.clone(), cause);
+            resolved(&resolver, &book, &mailbox).unwrap()
+        };
+        assert_eq!([Cause::Configured, Cause::Unreachable].map(next), all, "{host}");
+        assert_eq!(resolver.node(&peer), Node { learn_port: 6, ..peer });
+    }
+}
+
+/// [API-94]
+#[test]
+fn an_answer_without_an_address_never_leads_to_ipv4() {
+    let ip = IpAddr::from([10, 0, 0, 1]);
+    let mut look_ups = LookUps::new(&Arc::default(), ip);
+    look_ups.pretend("cached", &[ip, "fd00::1".parse().unwrap()]);
+    let ask = || ask_application(Some(&Book::default()), &node("1", "cached")).0;
+    LookUps::lend_to_this_thread(&mut Some(look_ups), ask).unwrap_err();
+}
+
 /// Runs the resolver until nothing is wanted. Returns the address that it found last.
-fn resolved(resolver: &Resolver, book: &Book, mailbox: &Mailbox) -> Option<Ipv4Addr> {
+fn resolved(resolver: &Resolver, book: &Book, mailbox: &Mailbox) -> Option<IpAddr> {
     let found = resolver.state.lock().pending.len();
     resolver.state.lock().stopped = false;
     if found == 0 {
@@ -137,7 +177,7 @@ fn resolved(resolver: &Resolver, book: &Book, mailbox: &Mailbox) -> Option<Ipv4A
         thread.join().unwrap();
     });
     match mailbox.take().pop() {
-        Some(LoopMessage::Resolved(node)) => Some(node.ip),
+        Some(LoopMessage::Resolved(found)) => Some(found.ip),
         other => panic!("{other:?}"),
     }
 }
@@ -150,16 +190,16 @@ fn a_peer_that_moved_is_found_by_its_name() {
     let resolver = Resolver::default();
     let old = Ipv4Addr::new(10, 0, 0, 1);
     let moved = Node { ip: old, ..node("1", "elsewhere.invalid") };
-    let next = |seen: Option<Ipv4Addr>| {
+    let next = |seen: Option<IpAddr>| {
         match seen {
             Some(seen) => resolver.heard_from(moved.clone(), seen),
             None => resolver.report_unreachable(moved.clone()),
         }
         resolved(&resolver, &book, &mailbox)
     };
-    assert_eq!(next(None), Some(old));
-    assert_eq!(next(Some(Ipv4Addr::new(10, 0, 0, 7))), Some(Ipv4Addr::new(10, 0, 0, 7)));
-    assert_eq!(next(Some(Ipv4Addr::new(10, 0, 0, 8))), None, "looked up a moment ago");
+    assert_eq!(next(None), Some(old.into()));
+    assert_eq!(next(Some([10, 0, 0, 7].into())), Some([10, 0, 0, 7].into()));
+    assert_eq!(next(Some([10, 0, 0, 8].into())), None, "looked up a moment ago");
 }
 
 /// A host may have several addresses, and its name may resolve to one where no replica listens. A
@@ -167,8 +207,8 @@ fn a_peer_that_moved_is_found_by_its_name() {
 #[test]
 fn a_configuration_change_keeps_an_address_that_works() {
     let (mailbox, book, resolver) = (Mailbox::default(), Book::default(), Resolver::default());
-    let ip = |last| Ipv4Addr::new(10, 0, 0, last);
-    let entry = |last| Node { ip: ip(last), ..node("1", "localhost") };
+    let ip = |last| IpAddr::from([10, 0, 0, last]);
+    let entry = |last| Node { ip: [10, 0, 0, last].into(), ..node("1", "localhost") };
     let change = |last| {
         resolver.set_peers(&[entry(last)]);
         resolved(&resolver, &book, &mailbox)
@@ -221,7 +261,7 @@ fn peers_are_resolved_when_wanted() {
     assert_eq!(found.len(), 3, "an address that is out of date when it comes is no news");
     for note in found {
         assert!(
-            matches!(&note, LoopMessage::Resolved(node) if node.ip == Ipv4Addr::new(10, 0, 0, 7) && node.rsl_port == 5),
+            matches!(&note, LoopMessage::Resolved(Located { node, ip }) if *ip == Ipv4Addr::new(10, 0, 0, 7) && node.rsl_port == 5),
             "{note:?}"
         );
     }

@@ -1,7 +1,7 @@
 //! One replica, and the port or socket through which it takes an operator's requests.
 
 use std::io::{self, Read};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::path::{Component, Path, PathBuf, Prefix};
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ type Answered = (Answer, Box<dyn Read>);
 
 #[derive(Clone, Debug)]
 pub(super) enum Endpoint {
-    Port(SocketAddrV4),
+    Port(SocketAddr),
     Socket(PathBuf),
 }
 

@@ -7,7 +7,6 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rsl_core::types::MemberId;
-use rsl_core_net::address::real;
 use rsl_core_node::replicated::Time;
 
 use super::clock::TOLERANCE;
@@ -251,7 +250,7 @@ impl Bases {
         if let Some(retry) = self.checkpoint_retry.as_ref().filter(|retry| retry.is_pending()) {
             return Ok(retry.why.clone());
         }
-        let addresses = view.members.iter().map(|member| real(member.port).to_string()).collect();
+        let addresses = view.members.iter().map(|member| member.port.to_string()).collect();
         let set = store.set;
         let timeout = match self.pace {
             Pace::Once(timeout) => timeout,

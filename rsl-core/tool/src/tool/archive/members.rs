@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -35,7 +35,7 @@ const PREPARING: u32 = 3;
 /// A replica that has answered.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
-    pub(super) port: SocketAddrV4,
+    pub(super) port: SocketAddr,
     pub(super) answer: ask::Answer,
     description: Option<Description>,
     /// The ballot under which a majority follows it.
@@ -44,7 +44,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    fn ask(port: SocketAddrV4, answer: ask::Answer) -> Member {
+    fn ask(port: SocketAddr, answer: ask::Answer) -> Member {
         let mut member = Member { port, answer, description: None, ballot: None, applied: None };
         if answer.is_legacy() {
             return member;
@@ -167,13 +167,13 @@ impl Roster {
 }
 
 /// The learn port that an address has led to, and how often it has been silent since.
-type Ports = BTreeMap<String, (SocketAddrV4, u32)>;
+type Ports = BTreeMap<String, (SocketAddr, u32)>;
 pub(super) type Replies = Vec<(String, Result<Member, String>)>;
 
 /// Asks each replica once, even if several addresses lead to it.
 fn ask_all(addresses: Vec<String>, ports: &mut Ports) -> Replies {
     ports.retain(|address, _| addresses.contains(address));
-    let mut targets = Vec::<(String, Option<SocketAddrV4>)>::new();
+    let mut targets = Vec::<(String, Option<SocketAddr>)>::new();
     for address in addresses {
         let port =
             ports.get(&address).filter(|(_, silent)| *silent < QUERIES_PER_LOOKUP).map(|(port, _)| *port);

@@ -1,6 +1,6 @@
 //! Polls the replicas of a set, and finds the members that were not named.
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -93,7 +93,7 @@ impl Watcher {
 /// What one replica has answered to a poll.
 struct Reply {
     /// Its learn port.
-    port: SocketAddrV4,
+    port: SocketAddr,
     answer: ask::Answer,
     description: Option<Description>,
 }

@@ -20,7 +20,14 @@ fn at(millis: u64) -> Instant {
 }
 
 fn link(connected: bool, unsent: u32) -> PeerLink {
-    PeerLink { ip: Ipv4Addr::LOCALHOST, learn_port: 1, member: peer(), connected, unsent, last_send: None }
+    PeerLink {
+        ip: Ipv4Addr::LOCALHOST.into(),
+        learn_port: 1,
+        member: peer(),
+        connected,
+        unsent,
+        last_send: None,
+    }
 }
 
 fn vote(len: usize) -> Message {

@@ -20,7 +20,7 @@ mod sender_filter;
 #[cfg(test)]
 mod tests;
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use agreement::{Agreement, AnnouncedClaim, MessageKind};
@@ -74,7 +74,7 @@ pub struct SetIdentity {
     /// members.
     ports: MemberMap<u16>,
     /// The IP addresses of the other members.
-    addresses: MemberMap<Ipv4Addr>,
+    addresses: MemberMap<IpAddr>,
     /// True if the directory is empty or has lost its set identity. A single member's report is then not
     /// enough to adopt an identity.
     belongs_to_no_set: bool,
@@ -263,7 +263,7 @@ impl SetIdentity {
         let others = configuration.members.nodes.iter().filter(|node| node.id != self.member);
         self.configuration = configuration.number;
         self.ports = others.clone().map(|node| (node.id, node.rsl_port)).collect();
-        self.addresses = others.clone().map(|node| (node.id, node.ip)).collect();
+        self.addresses = others.clone().map(|node| (node.id, node.ip.into())).collect();
         self.agreement.enter(others);
         self.sender_filter.enter(self.ports.keys().copied().collect());
     }
@@ -337,8 +337,8 @@ impl SetIdentity {
     }
 
     /// The address at which another member of the configuration listens for packets.
-    fn address_of(&self, member: MemberId) -> Option<SocketAddrV4> {
-        Some(SocketAddrV4::new(*self.addresses.get(&member)?, *self.ports.get(&member)?))
+    fn address_of(&self, member: MemberId) -> Option<SocketAddr> {
+        Some(SocketAddr::new(*self.addresses.get(&member)?, *self.ports.get(&member)?))
     }
 
     /// What an admitted message means for the agreement on the set's identity. `None` if it does not count.
@@ -395,7 +395,7 @@ impl SetIdentity {
         if from.direction == Direction::Outbound {
             return true;
         }
-        let has_its_ip = self.addresses.get(&member) == Some(from.address.ip());
+        let has_its_ip = self.addresses.get(&member) == Some(&from.address.ip());
         let (incarnation, port) = if let Some(announcement) = word {
             (announcement.incarnation, announcement.rsl_port)
         } else if let Some(caller) = self.caller(from, member) {

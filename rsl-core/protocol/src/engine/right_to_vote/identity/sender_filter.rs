@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use crate::engine::{ConnectionId, Direction, Limits, Origin};
@@ -27,7 +27,7 @@ pub enum IdentityAlert {
         /// The member that the sender claims to be.
         member: MemberId,
         /// The remote address of the connection.
-        address: SocketAddrV4,
+        address: SocketAddr,
         /// The identity of the sender's set.
         theirs: SetId,
         /// The identity of this replica's set.
@@ -50,7 +50,7 @@ pub enum IdentityAlert {
         /// The member that the sender claims to be.
         member: MemberId,
         /// The address at which the sender claims to listen.
-        listens: SocketAddrV4,
+        listens: SocketAddr,
         /// The port in the configuration.
         configured: u16,
     },
@@ -59,7 +59,7 @@ pub enum IdentityAlert {
         /// The member that the sender claims to be.
         member: MemberId,
         /// The address at which the sender claims to listen.
-        listens: SocketAddrV4,
+        listens: SocketAddr,
     },
 }
 
@@ -202,7 +202,7 @@ pub(super) struct Expected {
     pub(super) list: Option<MemberList>,
     /// The configured address of the member that the sender names, if the sender is in this replica's
     /// configuration.
-    pub(super) address: Option<SocketAddrV4>,
+    pub(super) address: Option<SocketAddr>,
 }
 
 /// Checks the identity of each message's sender before the message reaches the engine.
@@ -257,7 +257,7 @@ impl SenderFilter {
         from: &Origin,
         member: MemberId,
         announcement: Option<&Announcement>,
-        address: Option<SocketAddrV4>,
+        address: Option<SocketAddr>,
     ) {
         let sender = announcement.map(|announcement| Caller::of(member, announcement));
         let previous = self.connections.insert(from.connection, sender);
@@ -289,16 +289,16 @@ impl SenderFilter {
     /// Returns true if the sending process listens at the member's configured address. Port mapping can make
     /// a process announce a different port, so this also returns true if the process has replied at the
     /// configured address.
-    fn listens_at(&self, from: &Origin, sender: &Caller, address: SocketAddrV4) -> bool {
+    fn listens_at(&self, from: &Origin, sender: &Caller, address: SocketAddr) -> bool {
         if from.direction == Direction::Outbound || self.answers_at_address(sender.member, sender.incarnation)
         {
             return true;
         }
-        let configured_ip = *address.ip();
+        let configured_ip = address.ip();
         // An unspecified address in the configuration leaves nothing to compare.
         let has_its_ip = configured_ip.is_unspecified()
             || configured_ip == sender.ip
-            || configured_ip == *from.address.ip();
+            || configured_ip == from.address.ip();
         has_its_ip && address.port() == sender.port
     }
 
@@ -361,7 +361,7 @@ impl SenderFilter {
         expected: Expected,
     ) -> Result<(), Refusal> {
         let Some(sender) = self.caller(from, member) else { return Ok(()) };
-        let listens = SocketAddrV4::new(*from.address.ip(), sender.port);
+        let listens = SocketAddr::new(from.address.ip(), sender.port);
         let (refusal, alert) = if let (Some(own), Some(theirs)) = (expected.set, sender.settled)
             && own != theirs
         {

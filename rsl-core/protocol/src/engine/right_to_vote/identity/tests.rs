@@ -1,6 +1,6 @@
 //! Tests of the agreement on a set's identity, and of the filter before the engine.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ fn settled(number: u8) -> SetClaim {
 }
 
 fn origin(connection: u64, direction: Direction, member: usize) -> Origin {
-    let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, port(member));
+    let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port(member));
     Origin { connection: ConnectionId(connection), direction, address }
 }
 
@@ -502,7 +502,7 @@ fn what_a_connection_has_stated_lasts_as_long_as_the_connection() {
 fn pipelining_needs_an_announcement_on_an_open_connection() {
     let mut own = machine(1, settled(1), &[1, 2]);
     let links = [PeerLink {
-        ip: Ipv4Addr::LOCALHOST,
+        ip: Ipv4Addr::LOCALHOST.into(),
         learn_port: 0,
         member: id(2),
         connected: true,

@@ -152,7 +152,7 @@ impl Cluster {
         let fetches = std::mem::take(&mut self.replicas.get_mut(&member).unwrap().fetches);
         for fetch in fetches {
             let Effect::Fetch { fetch, from, request, kind } = fetch else { continue };
-            let source = u64::from(from.ip().octets()[3]);
+            let source = u64::from(super::number_at(from));
             let cut = self.cut.contains(&source) || self.cut.contains(&member);
             let reachable = !cut && self.replicas.contains_key(&source);
             let mut records = Vec::new();
