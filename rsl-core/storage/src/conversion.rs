@@ -15,7 +15,7 @@ use super::checkpoint_reader::CheckpointReader;
 use super::directory::{Directory, LOSS_FILES, Listing};
 use super::disk::{Disk, OpenMode};
 use super::guard::LegacyBarrier;
-use super::history::{History, open_log, owner, require_equal, wrong_result};
+use super::history::{History, must_learn, open_log, owner, require_equal, wrong_result};
 use super::journal::{missing_from_logs, read_journal_mark, recover_from_journal};
 use super::log_update::{LogUpdateError, cut_log, log_end, update_log};
 use super::new_set::require_members;
@@ -26,7 +26,7 @@ use super::right_to_vote::identity::{
 use super::right_to_vote::progress::read_progress;
 use crate::format::{
     DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, Lineage, LogScanner,
-    PROGRESS_FILE, Record, Step, Tail, copy_mark,
+    PROGRESS_FILE, Record, Step, Tail,
 };
 use crate::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 use crate::wire::{Header, Prepare, PrimaryCookie, Vote, checksum};
@@ -175,7 +175,8 @@ impl<'a> Conversion<'a> {
             }
             self.check_for_lost_votes(&history, &mut plan)?;
         }
-        if self.begins_new_set() || !self.log_members.is_empty() {
+        let replaces_members = self.begins_new_set() || !self.log_members.is_empty();
+        if replaces_members {
             let is_read = |log: Decree| history.start.logs.iter().any(|file| file.name == log);
             self.plan_log_members(&listing.logs, &is_read, &mut plan)?;
         }
@@ -187,6 +188,16 @@ impl<'a> Conversion<'a> {
         if let Some(members) = &self.members {
             self.plan_new_set(members, &history, &listing, &mut plan);
         }
+        // A new set begins without the files that record a loss, and a rewritten log without its damaged end.
+        // The member would then vote at once, in place of one that has the lost entries [HARD-395].
+        if replaces_members && plan.problems.is_empty() && must_learn(self.disk, self.dir)? {
+            plan.problems.push(
+                "this member may lack log entries that it has acknowledged: move its directory aside, and let it \
+                 copy the data from the others (see docs/RECOVERY.md#a-member-has-moved). If no other directory \
+                 can be converted, use `rsl recover`"
+                    .to_owned(),
+            );
+        }
         plan.before = Some(history);
         Ok(plan)
     }
@@ -196,7 +207,7 @@ impl<'a> Conversion<'a> {
     fn check_for_lost_votes(&self, history: &History, plan: &mut ConversionPlan) -> io::Result<()> {
         let last_decree = history.start.accepted.decree();
         let reached = read_progress(&**self.disk, self.dir)?.chosen;
-        // A new set begins with whatever the logs hold.
+        // A new set has a stricter check.
         if !self.begins_new_set() && last_decree < reached {
             plan.problems.push(format!(
                 "the logs end at decree {last_decree}, but have reached beyond {reached} ({PROGRESS_FILE}): let this library learn the rest"
@@ -415,16 +426,6 @@ impl<'a> Conversion<'a> {
         let directory =
             Directory::locked_by_caller(Arc::clone(self.disk), self.dir).map_err(io::Error::other)?;
         let member = owner(disk, self.dir);
-        if self.begins_new_set()
-            && let Some(before) = &plan.before
-            && before.start.relearn.is_some()
-            && let Some(checkpoint) = before.start.checkpoint
-        {
-            // Mark the checkpoint as copied from elsewhere, because it may be ahead of the logs. A replica
-            // accepts such a checkpoint only if it has this mark or if a data loss is recorded, and the code
-            // below removes the record of the loss [V7-21].
-            directory.replace(&copy_mark(checkpoint.decree), &[])?;
-        }
         for change in &plan.changes {
             match change {
                 Change::Cut { log, .. } => {
@@ -459,8 +460,8 @@ impl<'a> Conversion<'a> {
             // program from starting.
             directory.finish_relearning()?;
         }
-        // Remove the files that record a data loss only after all other changes. If the conversion is
-        // interrupted, they keep the replica from voting in its old set.
+        // Remove the old set's progress and promise only after all other changes, because the replica may
+        // still start in that set after an interruption.
         if self.begins_new_set() {
             // This updates the guard file too.
             directory.forget_loss()?;

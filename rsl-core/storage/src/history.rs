@@ -10,11 +10,13 @@ use super::directory::Directory;
 use super::disk::Disk;
 use super::log_writer::LogWriter;
 use super::outcome::Note;
-use super::plan::{PlannedStart, plan_with_target};
+use super::plan::{PlannedStart, SimulatedApplication, plan_with_target};
 use super::replay::PeerRepair;
 use super::restore::{RestoreSettings, RestoreTarget, SaveAnswer, restore};
 use super::retention::Retention;
 use super::right_to_vote::identity::read_identity;
+use super::right_to_vote::progress::read_progress;
+use super::right_to_vote::takeover::Takeover;
 use crate::engine::{LogFileInfo, Recovered};
 use crate::format::FileName;
 use crate::format::Progress;
@@ -166,6 +168,24 @@ impl History {
         let note = self.notes.iter().find(shows_later_history)?;
         Some(format!("{note}; a new set would lack what follows (see docs/RECOVERY.md#a-majority-is-gone)"))
     }
+}
+
+/// Whether the member that owns `dir` would have to learn from the others before it votes. An earlier start
+/// may have recorded the loss, or the next one may find it.
+pub(super) fn must_learn(disk: &Arc<dyn Disk>, dir: &Path) -> io::Result<bool> {
+    let progress = read_progress(&**disk, dir)?;
+    let has_run = progress != Progress::default() || !matches!(read_identity(&**disk, dir), Ok(None));
+    let is_taken_over = Takeover::find(&**disk, dir)?.into_iter().any(Takeover::voids_progress);
+    // A backup, and the files of a legacy program or an operator, do not show how far the log should reach.
+    let (peer_repair, progress) = if has_run && !is_taken_over {
+        (PeerRepair::All, progress)
+    } else {
+        (PeerRepair::None, Progress::default())
+    };
+    let settings = settings(owner(&**disk, dir), ProtocolVersion::V6);
+    let mut target = SimulatedApplication { usable: &mut |_| true };
+    let (plan, _) = plan_with_target(disk, dir, &settings, peer_repair, progress, &mut target);
+    Ok(!plan.outcome.is_ok_and(|start| start.relearn.is_none()))
 }
 
 /// Fails unless the value that was read back equals the value that the tool meant to write.

@@ -174,9 +174,15 @@ impl Workstation {
         })
     }
 
-    /// Converts a surviving directory to the new members, and gives each of them a copy.
+    /// Converts a surviving directory to the new members, and gives each of them a copy. One that has lost
+    /// data is recovered instead, as the refusal advises.
     pub(crate) fn convert(&mut self, from: &Survivor, nodes: &[Node]) -> Result<(), NoSet> {
-        self.run_conversion(from.path(), Some(nodes))?;
+        match self.run_conversion(from.path(), Some(nodes)) {
+            Err(NoSet::Refused(why)) if why.contains("use `rsl recover`") => {
+                return self.recover(from, nodes);
+            }
+            converted => converted?,
+        }
         for node in nodes {
             self.files.copy_from(&self.files, from.path(), &directory_of(node));
         }

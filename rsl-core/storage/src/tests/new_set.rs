@@ -119,8 +119,8 @@ fn conversion_keeps_the_link_of_a_change() {
     }
 }
 
-/// A copied checkpoint that is ahead of the log, or has none, in a member that is still learning and was once
-/// removed.
+/// A copied checkpoint that is ahead of the log, or has none, in a member that was once removed. Only a
+/// recovery takes such a member while it is still learning.
 #[test]
 fn a_new_set_inherits_no_loss() {
     for (has_log, in_place) in [(false, false), (false, true), (true, false), (true, true)] {
@@ -128,20 +128,54 @@ fn a_new_set_inherits_no_loss() {
         let next = linked(9, 2, &linked(8, 2, &chain()[6], 5), 7);
         checkpoint(&disk, 8, as_vote(&next), ballot(2), b"state ");
         disk.put(&path("8.copied"), &[]);
-        open(&disk).keep_return_mark(Some(Promise::all_lost(1))).unwrap();
         open(&disk).write_defunct(1).unwrap();
-        disk.put(&path(PROGRESS_FILE), b"further");
         let dir = if in_place { root() } else { path("new") };
         if in_place {
             give_members(&shared(&disk), &dir, &new_members()).unwrap();
             assert_eq!(start_new(&disk, &dir).0.recovered.accepted, as_vote(&next));
         } else {
+            open(&disk).keep_return_mark(Some(Promise::all_lost(1))).unwrap();
+            disk.put(&path(PROGRESS_FILE), b"further");
             assert_eq!(recovered_state(&disk), b"state request of 9");
         }
         for name in [PROMISE_FILE, PROGRESS_FILE] {
             assert_eq!(disk.get(&dir.join(name)), None, "{name}");
         }
         assert!(disk.get(&dir.join(LEGACY_GUARD_FILE)).is_some(), "the checkpoint is of version 7");
+    }
+}
+
+/// The member would vote without entries that it has acknowledged [HARD-395] [HARD-398].
+#[test]
+fn a_conversion_refuses_a_directory_that_has_lost_data() {
+    type Lose = fn(&MemDisk);
+    let losses: [(&str, Lose); 5] = [
+        ("nothing", |_| {}),
+        ("recorded", |disk| open(disk).keep_return_mark(Some(Promise::all_lost(1))).unwrap()),
+        ("the end of the log", |disk| put_log(disk, 0, &votes(0..=3))),
+        ("all logs", |disk| {
+            checkpoint(disk, 5, as_vote(&vote(6, 1)), ballot(1), b"state");
+            disk.remove(&log_name(0)).unwrap();
+        }),
+        ("the last record", |disk| {
+            let mut bytes = log(&[&votes(0..=5)[..], &[big_vote(6, 1, 2000)]].concat());
+            bytes[7 * 512] ^= 1;
+            disk.put(&log_name(0), &bytes);
+        }),
+    ];
+    for (what, lose) in losses {
+        let disk = with_log(&votes(0..=6));
+        let mut progress = crate::format::Progress::default();
+        progress.chosen = Decree(5);
+        progress.configuration = 1;
+        disk.put(&path(PROGRESS_FILE), &progress.encode());
+        lose(&disk);
+        match give_members(&shared(&disk), &root(), &new_members()) {
+            Ok(()) => assert_eq!(what, "nothing"),
+            Err(error) => {
+                assert!(what != "nothing" && error.to_string().contains("may lack"), "{what}: {error}");
+            }
+        }
     }
 }
 

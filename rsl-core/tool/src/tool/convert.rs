@@ -41,7 +41,7 @@ pub struct Args {
     /// Give the checkpoints and the logged reconfigurations these members:
     /// id@ip:port[:learnport][/hostname],... Their cookies stay. If only the addresses change, convert each
     /// member's directory with the same list. Otherwise every replica of the new set must start from a copy
-    /// of the result.
+    /// of the result. A directory that may have lost log entries is refused.
     #[arg(long, value_name = "LIST", group = "what")]
     members: Option<List>,
     /// Give the checkpoints this version: 3, or 4 for 4 and later. Files of versions 1 and 2 also need
