@@ -237,6 +237,25 @@ fn kept(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories").join(name)
 }
 
+/// [V7-72]
+#[test]
+fn no_tool_gives_a_ported_service_a_witness() {
+    let list = "1@127.0.0.1:4000,2@127.0.0.1:4002,3@127.0.0.1:4004/#witness";
+    let (old, place) = (kept("non-voting"), tempfile::tempdir().unwrap());
+    let (backup, into) = (old.join("5.codex"), text(place.path()));
+    for words in [
+        &["restore", text(&backup), "--into", into][..],
+        &["restore", text(&backup), "--into", into, "--logs", text(&old), "--until", "20"],
+        &["recover", text(&old), "--into", into],
+        &["convert", text(&old), "--dry-run"],
+    ] {
+        let (code, said) = rsl(&[words, &["--members", list]].concat());
+        assert!(code == Some(1) && said.contains("member 3 is a witness"), "{words:?}: {said}");
+    }
+    let replicated = kept("../../../rsl-core/tests/directories/agreed/7.codex");
+    assert_eq!(rsl(&["restore", text(&replicated), "--into", into, "--members", list]).0, Some(0));
+}
+
 #[test]
 fn a_ported_service_is_restored_by_decree() {
     let (old, into) = (kept("non-voting"), tempfile::tempdir().unwrap());

@@ -224,6 +224,13 @@ impl<'a> Conversion<'a> {
         listing: &Listing,
         plan: &mut ConversionPlan,
     ) {
+        // With a checkpoint, the list is checked against the version of that file.
+        if listing.checkpoints.is_empty() {
+            let set = MemberSet { nodes: members.to_vec(), ..MemberSet::default() };
+            let unusable = set.verify(history.version.unwrap_or(ProtocolVersion::V6)).err();
+            plan.problems.extend(unusable.map(|error| error.to_string()));
+        }
+
         let last_decree = history.start.accepted.decree();
         // Without a record after the checkpoint, a starting replica would conclude that its logs are lost,
         // and wait for the other members.

@@ -152,8 +152,8 @@ pub enum MemberSetError {
     NoVoter,
     /// A witness votes beside a single full member, whose loss would stop the set all the same.
     #[error(
-        "a set with a witness needs two voters that run the service: replace the member in one change, or \
-         remove the witness first (see docs/SITES.md#the-witness)"
+        "a set with a witness needs two voters that run the service, so list at least two. To take one out \
+         of a running set, replace it in one change, or remove the witness first (see docs/SITES.md#the-witness)"
     )]
     TooFewFullVoters,
     /// The witnesses alone are a majority.

@@ -179,6 +179,17 @@ fn a_conversion_refuses_a_directory_that_has_lost_data() {
     }
 }
 
+/// [V7-72]
+#[test]
+fn a_conversion_checks_the_list_without_a_checkpoint_too() {
+    let mut nodes = new_members();
+    for node in &mut nodes[1..] {
+        *node = node.as_witness();
+    }
+    let error = give_members(&shared(&with_log(&chain())), &root(), &nodes).unwrap_err();
+    assert!(error.to_string().contains("list at least two"), "{error}");
+}
+
 /// The members of a restored set would all wait for the others to decide the change [HARD-395].
 #[test]
 fn a_restore_drops_an_undecided_change() {

@@ -9,7 +9,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use rsl_core::types::{Decree, Node, ProtocolVersion};
-use rsl_core_storage::{Conversion, ConversionPlan, Disk, ToolDisk, tools};
+use rsl_core_protocol::format::FileName;
+use rsl_core_storage::{Conversion, ConversionPlan, Disk, Listing, ToolDisk, tools};
 use serde_json::json;
 
 use crate::common::member::Member;
@@ -19,6 +20,7 @@ use crate::tool::inspect::dir::WorkingDir;
 use crate::tool::inspect::legacy::is_host_directory;
 use crate::tool::inspect::restart::is_usable;
 use crate::tool::inspect::survey::require_directory;
+use crate::tool::new_members::{check_witnesses, rules_out_witness};
 
 /// Change the files of a stopped replica for another version, other members or a legacy replica.
 ///
@@ -131,11 +133,23 @@ impl Args {
             .collect();
         // Leaving the journal loads no state.
         let is_reference_host = !self.leave_journal && is_host_directory(&WorkingDir::open(&self.dir)?)?;
-        let plan =
-            tools::convert(&conversion, self.dry_run, &mut |state| is_usable(state, is_reference_host))?;
+        let mut plan = ConversionPlan::default();
+        plan.problems.extend(self.problem_with_witness(&conversion)?);
+        if plan.problems.is_empty() {
+            plan =
+                tools::convert(&conversion, self.dry_run, &mut |state| is_usable(state, is_reference_host))?;
+        }
         let ok = plan.problems.is_empty();
         self.report(&plan, ok && !self.dry_run, &mut output::Lines(output::Stdout))?;
         Ok(ok)
+    }
+
+    fn problem_with_witness(&self, conversion: &Conversion<'_>) -> io::Result<Option<String>> {
+        let listing = Listing::read(&ToolDisk::InPlace, &self.dir)?;
+        let Some(&decree) = listing.checkpoints.last() else { return Ok(None) };
+        let newest = self.dir.join(FileName::Checkpoint(decree).to_string());
+        let lists = conversion.members.iter().chain(conversion.log_members.iter().map(|(_, nodes)| nodes));
+        Ok(check_witnesses(lists.flatten(), || rules_out_witness(&newest)).err())
     }
 
     fn report(&self, plan: &ConversionPlan, written: bool, out: &mut impl Write) -> io::Result<()> {

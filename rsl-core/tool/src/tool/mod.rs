@@ -10,6 +10,7 @@ pub(crate) mod fields;
 pub mod init;
 pub mod inspect;
 pub mod monitor;
+mod new_members;
 pub mod recover;
 pub mod roll;
 mod service_version;

@@ -23,6 +23,7 @@ use crate::tool::inspect::legacy::is_host_directory;
 use crate::tool::inspect::restart::is_usable;
 use crate::tool::inspect::store;
 use crate::tool::inspect::survey::require_directory;
+use crate::tool::new_members::{check_witnesses, rules_out_witness};
 
 /// Make a new replica set from the directories that are left after a majority was lost for good.
 ///
@@ -98,7 +99,7 @@ impl Args {
             output::print_line("Nothing was written: --members and --into make the new set.");
             return Ok(true);
         };
-        if let Some(problem) = best.problem(nodes).or_else(|| problem_with_witness(best, nodes)) {
+        if let Some(problem) = best.problem(nodes).or_else(|| problem_with_witness(&survivors, nodes)) {
             output::print_line(format_args!("problem  {problem}"));
             return Ok(false);
         }
@@ -160,11 +161,13 @@ fn is_witness(survivor: &Survivor) -> bool {
     identity.is_some_and(|own| survivor.start().voting_configuration.members.is_witness(own.member))
 }
 
-/// No member would start in a set with a witness and a state on disk [V7-72].
-fn problem_with_witness(best: &Survivor, nodes: &[Node]) -> Option<String> {
-    let witness = nodes.iter().find(|node| node.is_witness())?;
-    store::needed_by(best.path(), best.start())?;
-    Some(format!("member {} is a witness, which a set with a state on disk cannot have", witness.id))
+/// The newest checkpoint shows the kind of the service, even if the chosen directory has none.
+fn problem_with_witness(survivors: &[Survivor], nodes: &[Node]) -> Option<String> {
+    let checkpoints =
+        survivors.iter().filter_map(|survivor| Some((survivor.start().checkpoint?.decree, survivor.path())));
+    let (decree, directory) = checkpoints.max()?;
+    let newest = directory.join(FileName::Checkpoint(decree).to_string());
+    check_witnesses(nodes, || rules_out_witness(&newest)).err()
 }
 
 /// Says from which directory the new set continues, what may be lost, and which store it needs.

@@ -18,6 +18,7 @@ use crate::common::output;
 use crate::common::text_input::Moment;
 use crate::common::text_input::values::warn_about;
 use crate::tool::archive::{self, Refusal};
+use crate::tool::new_members::{check_witnesses, rules_out_witness};
 use crate::tool::verify::unchecked_note;
 
 /// Make the directories of a new set from a backup or an archive.
@@ -157,6 +158,7 @@ impl RestoreArgs {
     fn restore(&self, nodes: Vec<Node>, targets: Targets) -> Result<Done, Refusal> {
         let backup = CheckpointReader::open(&ToolDisk::InPlace, &self.file)
             .map_err(|error| format!("{}: {error}", self.file.display()))?;
+        check_witnesses(&nodes, || rules_out_witness(&self.file))?;
         let decree = backup.header().executed;
         let members = restored_members(backup.header(), nodes);
         let Targets { directories, paths: made, .. } = targets;
@@ -196,6 +198,7 @@ impl RestoreArgs {
     }
 
     fn restore_to(&self, point: &RestorePoint, nodes: Vec<Node>, targets: Targets) -> Result<Done, Refusal> {
+        check_witnesses(&nodes, || point.backup_decree() > Decree::ZERO && !point.is_replicated_service())?;
         let Targets { directories, ids, paths: made } = targets;
         let set = directories.restore_to_point(point, &ids, point.members(nodes), self.token.trim())?;
         let set = set.to_string();
