@@ -143,7 +143,8 @@ fn watch_checkpoint(replica: &Replica, decree: Decree, caller_gone: &mpsc::Recei
 
 /// Creates the directory of one member of a new set from a backup. All members must be restored from the same
 /// backup and member list, and then started with the same [`Settings`](super::Settings). The new set gets a
-/// new identity, so that it cannot be confused with the old set.
+/// new identity, so that it cannot be confused with the old set. But two restores of one backup get the same
+/// identity, so use [`restore_backup_with_token`] if a machine may have a directory from an earlier one.
 ///
 /// No replica starts on the directory until the restore is complete. After an interruption, repeat the call.
 ///

@@ -88,7 +88,8 @@ pub struct RestoreArgs {
     #[arg(long, value_parser = member_id)]
     id: Option<MemberId>,
     /// Any text, such as the date. It tells this set from an earlier one that was restored from the same
-    /// backup.
+    /// backup. Without a new token, the two are one set, and a directory that is left from the earlier one
+    /// can pass its data on to the others.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     token: String,
     /// Print one JSON object with "ok".
