@@ -138,7 +138,8 @@ settings! {
         /// A certificate must be within its validity period, and chain to a trusted root. The default is `on`
         /// only with `tls_subjects`.
         tls_validate_chain: Option<bool> = "", also "ssl-validate-ca", under Tls;
-        /// With `tls_validate_chain`, a member refuses a certificate that is on a revocation list.
+        /// A member refuses a certificate that is on a revocation list. With a Windows store, this needs
+        /// `tls_validate_chain`.
         tls_check_revocation: bool = "on", under Tls;
         /// A member's certificate must have the subject alternative name `URI:rsl:member:ID`, so that a
         /// stolen one cannot impersonate another member.

@@ -195,14 +195,14 @@ impl Config {
             source.parse().and_then(|source| tls.set_source(source)).map_err(refused)?;
         }
         // If peers are accepted by subject, validate the certificate chain by default. Matching the subject
-        // alone would accept expired and revoked certificates.
+        // alone would accept expired certificates.
         let validate_chain = self.tls_validate_chain.unwrap_or(self.tls_subjects.is_some());
         tls.set_accepted(&crate::net::tls::Accepted {
             thumbprints: self.tls_thumbprints.as_ref().map_or(&[], |list| &list.0),
             subjects: self.tls_subjects.as_ref().map_or(&[], |list| &list.0),
             issuers: self.tls_issuers.as_ref().map_or(&[], |list| &list.0),
             validate_chain,
-            check_revocation: validate_chain && self.tls_check_revocation,
+            check_revocation: self.tls_check_revocation,
         })
         .map_err(refused)
     }
@@ -252,6 +252,20 @@ mod tests {
         ] {
             assert!(is_on(settings).unwrap_err().contains(cause), "{settings:?}");
         }
+    }
+
+    /// [TLS-20]
+    #[test]
+    fn thumbprints_alone_heed_a_revocation_list() {
+        let (authority, place) = (Authority::new("root"), Place::new());
+        let own = authority.issue("own");
+        place.write("own.pem", own.both());
+        place.write("ca.crl", authority.revoke(&own));
+        let pinning = setup().set("tls_certificates", &place.0).unwrap();
+        let pinning = pinning.set("tls_thumbprints", own.thumbprint()).unwrap();
+        let refuses_itself = |setup: Setup| setup.with_named_tls().unwrap().tls.is_flawed();
+        assert!(refuses_itself(pinning.clone()));
+        assert!(!refuses_itself(pinning.set("tls_check_revocation", "off").unwrap()));
     }
 
     #[test]

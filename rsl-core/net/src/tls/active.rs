@@ -254,13 +254,15 @@ impl Active {
         for reason in &self.latest.certificates.ignored {
             tracing::warn!(reason, "a part of the certificate source is ignored");
         }
-        if self.rules().validate_chain && self.rules().check_revocation {
+        if self.rules().check_revocation {
             for reason in &self.revocation_lists().unusable {
                 tracing::error!(
                     reason,
                     "a revocation list cannot be used: peers are refused until it is repaired or removed"
                 );
             }
+        } else if !self.revocation_lists().usable.is_empty() {
+            tracing::warn!("the revocation lists are ignored, because the check of revocation is turned off");
         }
         if let Some(reason) = &self.source_flaw {
             tracing::error!(

@@ -5,6 +5,7 @@
 //! certificate that is also a certificate authority.
 
 use std::collections::HashMap;
+use std::path::Path;
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_parser::asn1_rs::{Any, FromDer, Oid, Tag};
@@ -109,7 +110,41 @@ impl Trust {
     pub(super) fn is_revoked(&self, certificate: &CertificateDer<'_>) -> bool {
         let Some(parsed) = parse(certificate) else { return false };
         let issuers = self.issuers_of(&parsed).iter().filter(|issuer| is_signed_by(certificate, issuer));
-        issuers.filter_map(parse).any(|issuer| self.lists.revoking(&parsed, &issuer).is_some())
+        issuers.filter_map(parse).any(|issuer| self.lists.revoking(&parsed, Some(&issuer)).is_some())
+    }
+
+    /// The file of a list that names the certificate or one of its known issuers. This is for settings that
+    /// validate no chains. They need not know any issuer, so a list counts because it is in the
+    /// source [TLS-20].
+    pub(super) fn list_naming(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+    ) -> Option<&Path> {
+        if self.lists.usable.is_empty() {
+            return None;
+        }
+        let mut link = certificate;
+        for _ in 0..MAX_CHAIN {
+            let parsed = parse(link)?;
+            if let Some(path) = self.lists.revoking(&parsed, None) {
+                return Some(path);
+            }
+            let mut issuers = self.issuers_of(&parsed).iter().chain(sent.iter().take(MAX_CHAIN));
+            link = issuers.find(|issuer| *issuer != link && is_signed_by(link, issuer))?;
+        }
+        None
+    }
+
+    /// Checks only revocation, by [`list_naming`](Self::list_naming).
+    pub(super) fn check_lists(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+    ) -> Result<(), String> {
+        self.lists.check_usable()?;
+        self.list_naming(certificate, sent)
+            .map_or(Ok(()), |path| Err(format!("it is revoked by {}", path.display())))
     }
 
     /// Whether the certificate has chains to a root, and a signed list revokes a link of each [TLS-40].

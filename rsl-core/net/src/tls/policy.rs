@@ -163,13 +163,31 @@ impl Policy {
             validated.map_err(|error| {
                 format!("certificate {}: its chain is not trusted: {error}", Thumbprint::sha1(certificate))
             })?;
+        } else if let Some(trust) = self.lists_without_chains() {
+            let checked = trust.check_lists(certificate, sent);
+            checked.map_err(|error| format!("certificate {}: {error}", Thumbprint::sha1(certificate)))?;
         }
         Ok(rule)
+    }
+
+    /// What holds the lists, if the rules check revocation but no chains. Windows checks revocation only as
+    /// part of a chain, as it does for the legacy library [TLS-20].
+    fn lists_without_chains(&self) -> Option<&Trust> {
+        match &self.validator {
+            Validator::Files(trust) => {
+                (self.rules.check_revocation && !self.rules.validate_chain).then_some(trust)
+            }
+            #[cfg(windows)]
+            Validator::Windows(_) => None,
+        }
     }
 
     /// Whether the rules check revocation, and a certificate of this process's own `chain` is revoked.
     #[cfg_attr(not(windows), expect(unused_variables, reason = "Windows builds a chain for a time"))]
     pub(super) fn is_revoked(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> bool {
+        if let Some(trust) = self.lists_without_chains() {
+            return trust.list_naming(&chain[0], &chain[1..]).is_some();
+        }
         if !self.rules.validate_chain || !self.rules.check_revocation {
             return false;
         }
@@ -188,6 +206,9 @@ impl Policy {
         role: PeerRole,
         now: UnixTime,
     ) -> bool {
+        if let Some(trust) = self.lists_without_chains() {
+            return trust.list_naming(certificate, sent).is_some();
+        }
         if !self.rules.validate_chain || !self.rules.check_revocation {
             return false;
         }

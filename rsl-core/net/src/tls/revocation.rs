@@ -115,11 +115,12 @@ impl Lists {
         }
     }
 
-    /// The lists that revoke the certificate. Their signatures are not checked.
+    /// The lists that revoke the certificate. Their signatures are not checked. A list that lifts a hold must
+    /// be signed by `issuer`, if that is given.
     fn all_revoking(
         &self,
         certificate: &X509Certificate<'_>,
-        issuer: &X509Certificate<'_>,
+        issuer: Option<&X509Certificate<'_>>,
     ) -> Vec<&Arc<List>> {
         let name = Name::new(certificate.issuer());
         let serial = &certificate.serial;
@@ -127,9 +128,9 @@ impl Lists {
         let revokes = |list: &&Arc<List>| match list.reasons.get(serial) {
             None | Some(&ReasonCode::RemoveFromCRL) => false,
             // A hold applies until a later list of the issuer lifts it.
-            Some(&ReasonCode::CertificateHold) => {
-                !lists().any(|later| later.lifts_hold(list, serial) && later.is_signed_by(issuer))
-            }
+            Some(&ReasonCode::CertificateHold) => !lists().any(|later| {
+                later.lifts_hold(list, serial) && issuer.is_none_or(|issuer| later.is_signed_by(issuer))
+            }),
             // Any other revocation is final.
             Some(_) => true,
         };
@@ -140,7 +141,7 @@ impl Lists {
     pub(super) fn revoking(
         &self,
         certificate: &X509Certificate<'_>,
-        issuer: &X509Certificate<'_>,
+        issuer: Option<&X509Certificate<'_>>,
     ) -> Option<&Path> {
         self.all_revoking(certificate, issuer).first().map(|list| list.path.as_path())
     }
@@ -153,7 +154,14 @@ impl Lists {
         issuer: &X509Certificate<'_>,
         same_subject: &[CertificateDer<'_>],
     ) -> bool {
-        self.all_revoking(certificate, issuer).iter().any(|list| list.is_authentic(issuer, same_subject))
+        self.all_revoking(certificate, Some(issuer))
+            .iter()
+            .any(|list| list.is_authentic(issuer, same_subject))
+    }
+
+    /// Fails if a list cannot be read, because it might revoke any certificate.
+    pub(super) fn check_usable(&self) -> Result<(), String> {
+        self.unusable.first().map_or(Ok(()), |list| Err(format!("a revocation list cannot be used: {list}")))
     }
 
     /// Fails if the certificate is revoked, or if a relevant revocation list is unusable. `same_subject`
@@ -165,10 +173,8 @@ impl Lists {
         issuer: &X509Certificate<'_>,
         same_subject: &[CertificateDer<'_>],
     ) -> Result<(), String> {
-        if let Some(unusable) = self.unusable.first() {
-            return Err(format!("a revocation list cannot be used: {unusable}"));
-        }
-        if let Some(path) = self.revoking(certificate, issuer) {
+        self.check_usable()?;
+        if let Some(path) = self.revoking(certificate, Some(issuer)) {
             return Err(format!("{:?} is revoked by {}", certificate.subject().to_string(), path.display()));
         }
         let name = Name::new(certificate.issuer());

@@ -370,7 +370,8 @@ impl Tls {
     /// off, unless subjects are set [TLS-4].
     ///
     /// With `validate_chain`, a peer's certificate must also chain to a trusted root and be valid now. With
-    /// `check_revocation`, it must not be on a revocation list.
+    /// `check_revocation`, it must not be on a revocation list. With a Windows store, that check also needs
+    /// `validate_chain`.
     ///
     /// # Errors
     /// When a thumbprint is malformed, or none of them names a usable certificate here. Earlier settings stay

@@ -242,3 +242,27 @@ fn an_expiry_ends_no_connection() {
     member.refresh(UnixTime::now());
     assert!(link.errors()[1].contains("is revoked"));
 }
+
+/// A list counts without the validation of chains, and even if no issuer is known [TLS-20] [TLS-40].
+#[test]
+fn a_list_revokes_a_pinned_certificate() {
+    let set = Fixture::new();
+    let (peer, _kept) = set.client();
+    for (list, refusal, ends) in [
+        (set.middle.revoke(&set.peer), "is revoked", true),
+        (set.root.list(1, &[(&set.middle.der, KeyCompromise)]), "is revoked", true),
+        (set.middle.revoke(&set.middle.issue("other")), "", false),
+        (Vec::new(), "a revocation list cannot be used", false),
+    ] {
+        let (member, place) = crate::tls::fixture::pinned(&set.own, &set.peer);
+        member
+            .set_thumbprints(Some(&set.own.thumbprint()), Some(&set.peer.thumbprint()), false, true)
+            .unwrap();
+        let mut link = Link::open(&peer, &member);
+        place.write("ca.crl", list);
+        member.refresh(UnixTime::now());
+        let said = set.refusal_by(&member);
+        assert!(said.contains(refusal) && said.is_empty() == refusal.is_empty(), "{said:?}");
+        assert_eq!(link.errors()[1].contains("is revoked"), ends);
+    }
+}
