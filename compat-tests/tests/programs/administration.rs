@@ -168,7 +168,11 @@ fn certificate(base: &TempDir, name: &str, uri: Option<&str>) -> String {
     parameters.subject_alt_names.extend(uri.map(|uri| rcgen::SanType::URI(uri.try_into().unwrap())));
     let certificate = parameters.self_signed(&key).unwrap();
     std::fs::create_dir(base.path().join(name)).unwrap();
-    std::fs::write(base.path().join(name).join("own.pem"), certificate.pem() + &key.serialize_pem()).unwrap();
+    test_support::write_private(
+        base.path().join(name).join("own.pem"),
+        certificate.pem() + &key.serialize_pem(),
+    )
+    .unwrap();
     Thumbprint::sha1(certificate.der()).to_string()
 }
 

@@ -73,7 +73,8 @@ pub enum ConfigError {
     /// A new service would listen on this address beyond loopback, with nothing to keep strangers out.
     #[error(
         "anybody who reaches {0} could read and change the data of this member. Set one of three: secret_file \
-         (RSL_SECRET_FILE), the path of a secret that all members share, as from `openssl rand -base64 32`; \
+         (RSL_SECRET_FILE), the path of a secret that all members share, as from \
+         `(umask 077; openssl rand -base64 32 >secret)`; \
          tls_thumbprints or tls_subjects, for TLS with certificates; or trust_network = on \
          (RSL_TRUST_NETWORK=on, unless the program ignores the environment), if only trusted machines reach \
          the address. On Linux, a set on one machine needs none of them at 127.0.0.1 or localhost"
@@ -82,9 +83,9 @@ pub enum ConfigError {
     /// A new service on loopback could not keep the other users of its machine out, for this reason.
     #[error(
         "every user of this machine could read and change the data of this member, because {0}. Set one of two: \
-         secret_file (RSL_SECRET_FILE), the path of a secret that all members share, as from `openssl rand -base64 \
-         32`; or trust_network = on (RSL_TRUST_NETWORK=on, unless the program ignores the environment), if you \
-         trust all users of this machine"
+         secret_file (RSL_SECRET_FILE), the path of a secret that all members share, as from \
+         `(umask 077; openssl rand -base64 32 >secret)`; or trust_network = on (RSL_TRUST_NETWORK=on, unless the \
+         program ignores the environment), if you trust all users of this machine"
     )]
     OpenToOtherUsers(String),
     /// The TLS settings are inconsistent, or no certificate matches them.

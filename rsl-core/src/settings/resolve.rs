@@ -12,6 +12,9 @@ impl Setup {
         let mut setup = self.with_environment()?.with_absolute_paths();
         setup.keep_rdma_from_bypassing_tls();
         let mut setup = setup.with_named_tls()?;
+        if let Some(exposure) = setup.tls.exposure() {
+            return Err(ConfigError::Tls(exposure));
+        }
         setup.refuse_plain_text()?;
         setup.refuse_misspelt_hold()?;
         let mut setup = setup.closed_to_other_users()?;

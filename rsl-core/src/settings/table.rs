@@ -148,7 +148,8 @@ settings! {
         /// expiry or a damaged revocation list. Without the setting, only a revocation does that.
         tls_end_refused: bool = "off", also "ssl-end-refused", under Tls;
         /// A file with a secret that all members share, as from `openssl rand -base64 32`. They then encrypt
-        /// their traffic, and accept only its holders. Use either this or the `tls_` settings.
+        /// their traffic, and accept only its holders. Other users must not be able to read the file. Use
+        /// either this or the `tls_` settings.
         secret_file: Option<PathBuf> = "", under Tls;
         /// Members identify each other by certificate, and not by address, as behind source NAT or a sidecar.
         /// **They then also accept a copy of a member on another machine**.

@@ -268,6 +268,47 @@ mod tests {
         assert!(!refuses_itself(pinning.set("tls_check_revocation", "off").unwrap()));
     }
 
+    /// [TLS-42]
+    #[cfg(unix)]
+    #[test]
+    fn a_member_does_not_start_with_a_secret_or_key_that_every_user_can_read() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let (authority, place) = (Authority::new("root"), Place::new());
+        let own = authority.issue("own");
+        let chmod = |name, mode| {
+            std::fs::set_permissions(place.0.join(name), std::fs::Permissions::from_mode(mode)).unwrap();
+        };
+        let foreign = authority.issue("another program").both();
+        for (name, content) in [("secret", SECRET), ("own.pem", &own.both()), ("foreign.pem", &foreign)] {
+            place.write(name, content);
+            chmod(name, 0o644);
+        }
+        let certified = setup().set("tls_certificates", &place.0).unwrap();
+        for (name, setup) in [
+            ("secret", setup().set("secret_file", place.0.join("secret")).unwrap()),
+            ("own.pem", certified.set("tls_thumbprints", own.thumbprint()).unwrap()),
+        ] {
+            chmod("", 0o750);
+            let running = setup.clone().resolve().unwrap().tls;
+            chmod("", 0o711);
+            // The temporary directory may itself be private.
+            if !rsl_core_system::files::is_readable_by_all(&place.0.join(name)) {
+                assert!(
+                    place.0.ancestors().any(|above| above.metadata().unwrap().permissions().mode() & 1 == 0)
+                );
+                return;
+            }
+            let refusal = setup.clone().resolve().unwrap_err().to_string();
+            assert!(refusal.contains("chmod o-rwx") && refusal.contains(name), "{refusal}");
+            running.stop_watching();
+            assert!(running.is_flawed() && running.is_enabled());
+            chmod(name, 0o640);
+            setup.resolve().unwrap();
+            running.stop_watching();
+            assert!(!running.is_flawed());
+        }
+    }
+
     #[test]
     fn a_wrong_variable_does_not_leave_the_replica_in_plain_text() {
         let setup = setup().variables(|name| (name == "RSL_TLS_THUMBPRINTS").then(|| "12".into()));

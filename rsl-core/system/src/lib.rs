@@ -1,11 +1,13 @@
 //! Operating system support for the Replicated State Library: [`threads`], the [`limits`] of the process,
-//! waits for [`sockets`], and their [`owners`]. Services depend on `rsl-core`, not on this crate.
+//! waits for [`sockets`], their [`owners`], and who can read [`files`]. Services depend on `rsl-core`, not on
+//! this crate.
 
 #![forbid(unsafe_code)]
 // The print macros panic if the output is closed or the disk is full [HARD-581].
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod descriptors;
+pub mod files;
 pub mod limits;
 pub mod owners;
 pub mod sockets;

@@ -69,6 +69,20 @@ pub fn sleeps(name: &str) -> bool {
     threads.any(|stat| stat.contains(&format!("({name}) S")))
 }
 
+/// Writes a secret or a key into a new file that only its owner can read, as a member demands.
+///
+/// # Errors
+/// When the file cannot be written.
+pub fn write_private(path: impl AsRef<std::path::Path>, content: impl AsRef<[u8]>) -> std::io::Result<()> {
+    let mut options = std::fs::File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    std::io::Write::write_all(
+        &mut options.write(true).create(true).truncate(true).open(path)?,
+        content.as_ref(),
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

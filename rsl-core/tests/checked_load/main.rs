@@ -35,7 +35,7 @@ async fn linearizable_with_own_threads_and_tls() {
     let run = Run::new("tls", 21_000);
     let certified = rcgen::generate_simple_self_signed(["member".to_owned()]).unwrap();
     let pem = certified.cert.pem() + &certified.signing_key.serialize_pem();
-    std::fs::write(run.directory.join("member.pem"), pem).unwrap();
+    test_support::write_private(run.directory.join("member.pem"), pem).unwrap();
     let tls = Tls::plain();
     tls.set_source(CertificateSource::Directory(run.directory.clone())).unwrap();
     tls.set_thumbprints(Some(&Thumbprint::sha1(certified.cert.der()).to_string()), None, false, false)

@@ -91,7 +91,10 @@ async fn five_members_with_tls_metrics_and_a_backup(data: &Path) -> StoreResult<
     let own = rcgen::generate_simple_self_signed(["rsl".to_owned()])?;
     let certificates = data.join("certs");
     fs::create_dir_all(&certificates)?;
-    fs::write(certificates.join("rsl.pem"), own.cert.pem() + &own.signing_key.serialize_pem())?;
+    test_support::write_private(
+        certificates.join("rsl.pem"),
+        own.cert.pem() + &own.signing_key.serialize_pem(),
+    )?;
     let thumbprint = rsl_core::replica::Thumbprint::sha1(own.cert.der()).to_string();
     rsl_core::replica::Tls::process()
         .set_source(rsl_core::replica::CertificateSource::Directory(certificates))?;

@@ -77,7 +77,13 @@ pub fn member(id: u64, set: u16) -> Result<Member, Box<dyn Error>> {
 /// Makes one certificate for all members.
 fn certify(dir: &Path) -> Result<(), Box<dyn Error>> {
     let certified = rcgen::generate_simple_self_signed(["member".to_owned()])?;
-    fs::write(dir.join("member.pem"), certified.cert.pem() + &certified.signing_key.serialize_pem())?;
+    let mut file = fs::File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(dir.join("member.pem"))?;
+    file.write_all((certified.cert.pem() + &certified.signing_key.serialize_pem()).as_bytes())?;
     Ok(fs::write(dir.join("thumbprint"), Thumbprint::sha256(certified.cert.der()).to_string())?)
 }
 

@@ -101,7 +101,7 @@ impl Sites {
             unlucky: None,
         };
         sites.list = sites.list_of([1, 2], 3);
-        fs::write(sites.path("secret"), SECRET).unwrap();
+        test_support::write_private(sites.path("secret"), SECRET).unwrap();
         sites
     }
 

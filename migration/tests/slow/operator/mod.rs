@@ -91,7 +91,7 @@ impl Set {
 fn a_holder_of_the_secret_administers_a_new_service_unless_admin_is_set() {
     let place = tempfile::tempdir().unwrap();
     let secret = place.path().join("secret");
-    fs::write(&secret, "0123456789abcdef".repeat(4)).unwrap();
+    test_support::write_private(&secret, "0123456789abcdef".repeat(4)).unwrap();
     let flag = format!("--secret-file={}", text(&secret));
     let checkpoint = |extra: &[&str]| {
         let set = Set::with(1, &[&[&*flag], extra].concat());
@@ -119,7 +119,7 @@ fn the_tool_administers_a_set_with_a_certificate_for_each_member() {
         parameters.subject_alt_names.push(SanType::URI(uri.try_into().unwrap()));
         let certificate = parameters.signed_by(&key, &authority).unwrap();
         fs::create_dir(place.path().join(holder)).unwrap();
-        fs::write(
+        test_support::write_private(
             place.path().join(holder).join("own.pem"),
             certificate.pem() + &key.serialize_pem() + &authority.pem(),
         )

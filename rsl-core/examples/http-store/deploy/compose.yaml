@@ -7,6 +7,7 @@
 # Run `rsl init` by hand, and only when the set is new. If a script ran it at each start, lost volumes would become an empty set that
 # acknowledges writes. The directory `private` protects the secret, because Compose cannot give the file to the members' user.
 # The members mount the secret's directory, because a file that is mounted alone keeps its old content when you replace it.
+# The mount must be read-only, or a member refuses the file's mode.
 #
 # A backup, and its restore after `docker compose down --volumes`. Afterwards, `docker compose up -d` needs no `rsl init`:
 #   rsl() { docker compose run --rm --user 0 --volume "$PWD/private:/private" --entrypoint rsl "$@"; }

@@ -28,6 +28,7 @@ impl Tls {
     pub const fn is_refusing(&self) -> bool { false }
     pub const fn certificate_expires(&self) -> Option<SystemTime> { None }
     pub const fn is_flawed(&self) -> bool { false }
+    pub const fn exposure(&self) -> Option<String> { None }
     pub fn register(&self, member: MemberId) -> Arc<MemberId> { Arc::new(member) }
     pub const fn checks_members(&self) -> bool { false }
     pub(crate) const fn names_administrator(&self) -> bool { false }

@@ -121,6 +121,16 @@ impl Active {
         &self.latest.policy.rules
     }
 
+    /// The files with a key that the rules let this process use. The source may hold others' keys too.
+    pub(super) fn key_files(&self) -> impl Iterator<Item = &Path> {
+        let certificates = &self.latest.certificates;
+        let usable = candidates(self.rules(), certificates);
+        let files = certificates.key_files.iter();
+        files
+            .filter(move |(_, der)| usable.iter().any(|own| own.cert[0] == *der))
+            .map(|(path, _)| path.as_path())
+    }
+
     const fn is_flawed(&self) -> bool {
         self.source_flaw.is_some() || self.choice.flaw.is_some()
     }

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::{CertifiedKey, SigningKey};
 
+use super::exposure::warn_if_readable_by_all;
 use super::formats::{self, Item, Kind};
+use super::pkcs12;
 use super::revocation::Lists;
 use super::x509::{expiry, is_self_signed, is_signed_by, is_valid_at, parse};
 use super::{Thumbprint, TlsError};
@@ -266,6 +268,8 @@ impl Content {
 pub(super) struct Certificates {
     /// Certificates with their private keys. Each chain starts with this process's certificate.
     pub(super) own: Vec<Arc<CertifiedKey>>,
+    /// The files that hold the key of a certificate without a password, each with that certificate.
+    pub(super) key_files: Vec<(PathBuf, CertificateDer<'static>)>,
     /// The self-signed certificates for which this process has no private key.
     pub(super) roots: Vec<CertificateDer<'static>>,
     /// Self-signed certificates whose private keys this process has. Having the key does not make such a
@@ -289,7 +293,8 @@ pub(super) struct Certificates {
 #[derive(Default)]
 struct DecodedItems {
     certificates: Vec<CertificateDer<'static>>,
-    keys: Vec<Arc<dyn SigningKey>>,
+    /// Each key with its file, unless a password protects that.
+    keys: Vec<(Arc<dyn SigningKey>, Option<PathBuf>)>,
     lists: Lists,
     ignored: Vec<String>,
     unusable_files: Vec<PathBuf>,
@@ -333,8 +338,11 @@ impl DecodedItems {
                 Item::Certificate(der) if self.certificates.contains(&der) => {}
                 Item::Certificate(der) => self.certificates.push(der),
                 Item::Key(key) => {
-                    warn_if_readable_by_all(path, "private key");
-                    self.keys.push(key);
+                    let is_bare = !bytes.as_deref().is_ok_and(pkcs12::needs_password);
+                    if is_bare {
+                        warn_if_readable_by_all(path, "private key");
+                    }
+                    self.keys.push((key, is_bare.then(|| path.clone())));
                 }
             }
         }
@@ -357,9 +365,13 @@ impl DecodedItems {
         for certificate in &self.certificates {
             let Some(parsed) = parse(certificate) else { continue };
             let public = parsed.public_key().raw;
-            let belongs =
-                |key: &&Arc<dyn SigningKey>| key.public_key().is_some_and(|known| known.as_ref() == public);
-            let key = self.keys.iter().find(belongs);
+            let copies = self
+                .keys
+                .iter()
+                .filter(|(key, _)| key.public_key().is_some_and(|known| known.as_ref() == public));
+            let files = copies.clone().filter_map(|(_, path)| path.clone());
+            sorted.key_files.extend(files.map(|path| (path, certificate.clone())));
+            let key = copies.map(|(key, _)| key).next();
             if let Some(key) = key {
                 let chain = chain(certificate, &self.certificates);
                 sorted.own.push(Arc::new(CertifiedKey::new(chain, Arc::clone(key))));
@@ -390,18 +402,4 @@ fn chain(leaf: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec
         chain.push(issuer.clone());
     }
     chain
-}
-
-/// Logs a warning if every user can read the file, which holds `what`. This is not an error, because
-/// container platforms mount volumes with such permissions by default.
-pub(super) fn warn_if_readable_by_all(path: &Path, what: &str) {
-    #[cfg(unix)]
-    if let Ok(metadata) = fs::metadata(path) {
-        use std::os::unix::fs::PermissionsExt as _;
-        if metadata.permissions().mode() & 0o004 != 0 {
-            tracing::warn!(path = %path.display(), "every user of this machine can read the {what}");
-        }
-    }
-    #[cfg(not(unix))]
-    let _ = (path, what);
 }

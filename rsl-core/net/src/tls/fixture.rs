@@ -15,13 +15,15 @@ use tempfile::TempDir;
 use super::x509::parse;
 use super::{CertificateSource, Thumbprint, Tls};
 
-/// A directory that is removed at the end of the test.
+/// A private directory that is removed at the end of the test.
 pub struct Place(pub PathBuf, #[expect(dead_code, reason = "it removes the directory")] TempDir);
 
 impl Place {
     #[expect(clippy::new_without_default, reason = "it creates a directory")]
     pub fn new() -> Place {
         let directory = tempfile::tempdir().unwrap();
+        #[cfg(unix)]
+        std::fs::set_permissions(&directory, std::os::unix::fs::PermissionsExt::from_mode(0o700)).unwrap();
         Place(directory.path().to_owned(), directory)
     }
 

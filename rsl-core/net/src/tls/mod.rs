@@ -7,6 +7,7 @@
 //! | `active.rs` | the certificates in use, which follow their source and the clock |
 //! | `secret.rs` | a shared secret in place of certificates |
 //! | `watcher.rs` | the thread that reads the certificates or the secret again |
+//! | `exposure.rs` | secrets and keys that every user can read |
 //! | `own.rs` | which certificate is shown |
 //! | `files.rs` | the sources of certificates, keys and revocation lists |
 //! | `formats.rs`, `pkcs12.rs`, `der.rs` | the formats of files |
@@ -25,6 +26,7 @@
 mod active;
 mod chain;
 mod der;
+mod exposure;
 mod files;
 #[cfg(feature = "fixture")]
 pub mod fixture;

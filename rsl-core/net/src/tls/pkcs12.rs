@@ -24,6 +24,11 @@ pub(super) fn is_archive(der: &[u8]) -> bool {
     Any::from_ber(der).is_ok_and(|(_, sequence)| sequence.data.starts_with(&[2, 1, 3]))
 }
 
+/// Whether `bytes` are an archive that does not open without a password.
+pub(super) fn needs_password(bytes: &[u8]) -> bool {
+    is_archive(bytes) && read(bytes, "").is_err()
+}
+
 #[cfg(feature = "pkcs12")]
 pub(super) fn read(bytes: &[u8], password: &str) -> io::Result<Content> {
     let archive = p12_keystore::Pkcs12Archive::from_pkcs12(bytes, password).map_err(|error| {

@@ -25,7 +25,7 @@ use super::x509::{display_name, parse};
 /// The fewest characters of a secret. In hexadecimal they are 128 bits.
 const MIN_LENGTH: usize = 32;
 const MAX_FILE: u64 = 64 * 1024;
-const RECIPE: &str = "make one with `openssl rand -base64 32`";
+const RECIPE: &str = "make one with `(umask 077; openssl rand -base64 32 >secret)`";
 
 // Members of different releases must derive the same certificate, so these never change.
 const SALT: &[u8] = b"rsl secret 1";
@@ -35,7 +35,7 @@ const SUBJECT: &str = "rsl secret";
 /// The secrets in use, which follow their file.
 #[derive(Debug)]
 pub(super) struct Secrets {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     /// From the first line.
     own: Arc<CertifiedKey>,
     /// The certificates of all lines.

@@ -16,7 +16,8 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{ClientConfig, ServerConfig};
 
 use super::active::Active;
-use super::files::{CertificateSource, warn_if_readable_by_all};
+use super::exposure::warn_if_readable_by_all;
+use super::files::CertificateSource;
 use super::own::SelfCheck;
 use super::policy::{Peers, Rules, SubjectRule};
 use super::secret::{Secrets, fingerprint};
@@ -131,6 +132,8 @@ pub(super) struct Switch {
     checks_members: AtomicBool,
     /// See [`Tls::set_end_refused`].
     ends_refused: AtomicBool,
+    /// Whether there was an [`exposure`](Tls::exposure) when the files were last read again.
+    pub(super) is_exposed: AtomicBool,
     /// The id of the process in which [`Settings::watcher`] runs.
     pub(super) watching_process: AtomicU32,
 }
@@ -141,9 +144,9 @@ pub(super) struct Settings {
     /// Where certificates and keys are read from. `None` means that the environment determines the source.
     source: Option<CertificateSource>,
     /// The loaded certificates and the policy in use, or `None` without TLS.
-    active: Option<Active>,
+    pub(super) active: Option<Active>,
     /// The secrets in use, which exclude `active`.
-    secrets: Option<Secrets>,
+    pub(super) secrets: Option<Secrets>,
     /// When the files were last read. `None` if they must be read before the next connection.
     pub(super) read_at: Option<Instant>,
     /// The members that use these settings.
@@ -198,6 +201,7 @@ impl Tls {
             settings: Mutex::default(),
             checks_members: AtomicBool::new(false),
             ends_refused: AtomicBool::new(false),
+            is_exposed: AtomicBool::new(false),
             watching_process: AtomicU32::new(NO_PROCESS),
         }))
     }
@@ -250,11 +254,12 @@ impl Tls {
     }
 
     /// Whether the source lacks a valid certificate that peers with the same settings accept, or the secret
-    /// file is damaged. Earlier certificates or secrets may still be in use, until a restart.
+    /// file is damaged. Earlier certificates or secrets may still be in use, until a restart. It is also a
+    /// flaw if every user of the machine can read the secret or the key.
     #[must_use]
     pub fn is_flawed(&self) -> bool {
         self.watch();
-        matches!(*self.mode(), Mode::Tls { is_flawed: true, .. })
+        matches!(*self.mode(), Mode::Tls { is_flawed: true, .. }) || self.0.is_exposed.load(Ordering::Relaxed)
     }
 
     /// Registers `member` as a user of these settings, for as long as the result lives. If peers check member
@@ -547,6 +552,7 @@ impl Tls {
             Some(Err(error)) => tracing::error!(%error, "changed TLS certificates are not used"),
             None => {}
         }
+        self.note_exposure(settings);
     }
 }
 
