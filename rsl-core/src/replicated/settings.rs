@@ -270,7 +270,8 @@ impl Settings {
     }
 
     /// Ignores the environment variables that name settings. This is for a process with members of several
-    /// sets, which one variable would change all at once.
+    /// sets, which one variable would change all at once. A variable that asks for more protection
+    /// [still fails the start](Setup::ignore_environment).
     #[must_use]
     pub fn ignore_environment(self) -> Settings {
         self.setup(Setup::ignore_environment)

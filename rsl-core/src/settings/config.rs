@@ -100,6 +100,18 @@ pub enum ConfigError {
         /// The name of the function that opens the hardware.
         function: &'static str,
     },
+    /// The replica ignores the environment, and would be less protected than this variable asks.
+    #[error(
+        "{variable} is ignored because of ignore_environment. The replica does not start, because it would be less \
+         protected than that variable asks. Set {setting} by name in the program: to that value, or to off if the \
+         variable is not meant for this replica"
+    )]
+    IgnoredProtection {
+        /// The variable.
+        variable: String,
+        /// The name of its setting.
+        setting: &'static str,
+    },
 }
 
 /// Builds a [`Config`]. It starts with the legacy defaults, and [`build`](Self::build) checks the ranges.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use super::table::Row;
 use super::value::is_blank;
-use super::{ALL, Config, ConfigError, Setting, Setup};
+use super::{ALL, Admin, Config, ConfigError, Setting, Setup};
 
 /// The environment variables that the library or the `rsl` tool reads, but that are not settings.
 const NON_SETTINGS: [&str; 3] = ["RSL_LOG", "RSL_TLS_CERTS", "RSL_TLS_PASSWORD"];
@@ -26,6 +26,8 @@ pub(crate) struct Environment {
     pub(super) refusal_without_hold: Option<ConfigError>,
     /// Whether it is a variable that lets RDMA bypass TLS.
     pub(super) trusts_rdma_network: bool,
+    /// Whether the replica belongs to a `TestSet`, for which no variable is meant.
+    pub(crate) is_for_test: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -124,6 +126,10 @@ impl Setup {
 
     /// Makes the replica ignore all environment variables that name settings, whatever other calls say. This
     /// is for a process with members of several sets, which one variable would change all at once.
+    ///
+    /// The start still fails if the replica would be less protected than `RSL_SECRET_FILE`,
+    /// `RSL_TLS_THUMBPRINTS`, `RSL_TLS_SUBJECTS` or `RSL_ADMIN` asks. If such a variable is meant for
+    /// something else, [`set`](Self::set) its setting by name, for example to `off`.
     #[must_use]
     pub const fn ignore_environment(mut self) -> Setup {
         self.environment.reading = Reading::Never;
@@ -153,6 +159,49 @@ impl Setup {
     pub(crate) fn with_environment(self) -> Result<Setup, ConfigError> {
         let mut setup = self.read_environment();
         setup.environment.refusal.take().map_or(Ok(setup), Err)
+    }
+
+    /// Refuses to start less protected than an ignored variable asks, unless the program has decided that
+    /// setting by name [DEC-30]. `read` looks a variable up by its name.
+    pub(super) fn check_ignored(&self, read: impl Fn(&str) -> Option<OsString>) -> Result<(), ConfigError> {
+        let ignores = self.config.ignore_environment || self.environment.reading == Reading::Never;
+        if !ignores || self.environment.is_for_test {
+            return Ok(());
+        }
+        let is_plain = !self.has_secret() && !self.has_certificates();
+        for (row, setting) in ALL.iter().enumerate() {
+            let is_admin = row == Row::admin as usize;
+            if !(setting.is_for_tls() || is_admin) || self.named.contains(&row) {
+                continue;
+            }
+            let variable = setting.variable();
+            let Some(text) = read(&variable).filter(|text| !is_blank(text)) else { continue };
+            let mut asked = Config::defaults(PathBuf::new());
+            let is_valid = asked.set(setting.name, &variable, &text).is_ok();
+            let is_weaker = if is_admin {
+                let admits_callers = self.config.admin == Some(Admin::Auto) && self.has_secret();
+                is_valid
+                    && match asked.admin {
+                        None => self.config.admin.is_some(),
+                        Some(Admin::Socket | Admin::SocketAt(_)) => admits_callers,
+                        Some(Admin::Auto | Admin::Tls) => false,
+                    }
+            } else {
+                let can_turn_on =
+                    [Row::secret_file as usize, Row::tls_thumbprints as usize, Row::tls_subjects as usize]
+                        .contains(&row);
+                let is_off = is_valid && asked.secret_file.is_none() && !asked.names_accepted_peers();
+                is_plain && can_turn_on && !is_off
+            };
+            if is_weaker {
+                return Err(ConfigError::IgnoredProtection { variable, setting: setting.name });
+            }
+            tracing::warn!(
+                "{variable} is ignored because of ignore_environment; set {} in code",
+                setting.name
+            );
+        }
+        Ok(())
     }
 
     /// Warns about each variable that names no setting.

@@ -15,6 +15,7 @@ impl Setup {
         if let Some(exposure) = setup.tls.exposure() {
             return Err(ConfigError::Tls(exposure));
         }
+        setup.check_ignored(|name| std::env::var_os(name))?;
         setup.refuse_plain_text()?;
         setup.refuse_misspelt_hold()?;
         let mut setup = setup.closed_to_other_users()?;

@@ -117,8 +117,9 @@ settings! {
         /// A member listens here instead of at its listed address, as behind NAT. `::` means all IPv4 and
         /// IPv6 addresses. With a port, such as `10.0.0.1:5000`, the second port shifts by the same amount.
         listen: Option<Listen> = "", under First;
-        /// No other variable changes a setting, not even one for TLS or the secret. It suits a process with
-        /// several sets, and a service that has its own variables with names like those of the settings.
+        /// No other variable changes a setting, but one that asks for more protection fails the start. It
+        /// suits a process with several sets, and a service that has its own variables with names like those
+        /// of the settings.
         ignore_environment: bool = "off";
         /// Without a secret or TLS, lets a new service listen beyond loopback, and admit other users of its
         /// machine. **Anybody who reaches its ports can then read and change its data**.

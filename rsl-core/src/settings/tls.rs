@@ -153,7 +153,7 @@ impl Setup {
 
 impl Config {
     /// Whether the settings name any certificates to accept. That is what turns TLS on.
-    const fn names_accepted_peers(&self) -> bool {
+    pub(super) const fn names_accepted_peers(&self) -> bool {
         self.tls_thumbprints.is_some() || self.tls_subjects.is_some()
     }
 

@@ -300,6 +300,10 @@ impl<A: Replicable> TestSet<A> {
             spare_secret: self.spare_secret.clone(),
             ..setup
         });
+        let settings = settings.setup(|mut setup| {
+            setup.environment.is_for_test = true;
+            setup
+        });
         self.running[member] = Some((self.start)(settings, &store).await?);
         Ok(())
     }

@@ -82,6 +82,17 @@ fn one_variable_turns_the_others_off() {
     });
 }
 
+/// [DEC-30]
+#[test]
+fn an_ignored_secret_fails_the_start_except_in_a_test_set() {
+    in_child(&[("RSL_SECRET_FILE", "secret"), ("RSL_IGNORE_ENVIRONMENT", "on")], async {
+        let place = tempfile::tempdir().unwrap();
+        let refusal = start(alone(place.path())).await.unwrap_err();
+        assert!(refusal.starts_with("RSL_SECRET_FILE is ignored"), "{refusal}");
+        TestSet::start(1, Nothing::default).await.write(&1).await;
+    });
+}
+
 /// Marks each line of a subscriber.
 struct Marked;
 

@@ -237,3 +237,29 @@ fn the_buffers_and_the_keys_of_a_new_service_follow_the_memory_limit() {
         choices.iter().fold(new_service(near), |setup, (name, value)| setup.set(name, value).unwrap());
     assert_eq!(mib(chosen), ([40, 8, 512, 100], None));
 }
+
+/// [DEC-30]
+#[test]
+fn an_ignored_variable_leaves_no_member_less_protected() {
+    let check = |setup: &Setup, name: &str, value: &str| {
+        setup.check_ignored(|asked| (asked == name).then(|| value.into())).is_ok()
+    };
+    let near = "127.0.0.1:4000";
+    let old = ported(near).set("ignore_environment", "on").unwrap();
+    let new = new_service(near).ignore_environment();
+    for (name, value) in
+        [("RSL_SECRET_FILE", "secret"), ("RSL_TLS_THUMBPRINTS", "12"), ("RSL_TLS_SUBJECTS", "a")]
+    {
+        for setup in [&old, &new] {
+            assert!(
+                !check(setup, name, value) && check(setup, name, "off") && check(setup, name, " "),
+                "{name}"
+            );
+            assert!(check(&setup.clone().set(&name["RSL_".len()..], "off").unwrap(), name, value), "{name}");
+        }
+    }
+    let with_secret = new.clone().set("secret_file", "secret").unwrap();
+    assert!(check(&with_secret, "RSL_TLS_SUBJECTS", "a") && check(&old, "RSL_TLS_VALIDATE_CHAIN", "false"));
+    assert!(check(&old, "RSL_ADMIN", "socket") && check(&new, "RSL_ADMIN", "socket"));
+    assert!(!check(&with_secret, "RSL_ADMIN", "socket") && !check(&new, "RSL_ADMIN", "off"));
+}

@@ -34,7 +34,9 @@ const HOW_TO_SET: &str = r#"## How to set them
 - No variable weakens the TLS or the secret of a program. If the program turns one of them on, the replica ignores its variables and
   `RSL_TRUST_RDMA_NETWORK`, with a warning. Nor does a variable override a `tls_` setting that the program has set. `RSL_KNOWN_BY_CERTIFICATE`
   does apply, because only the operator knows whether the network rewrites addresses.
-- The setting `ignore_environment` turns the variables off, in code or as `RSL_IGNORE_ENVIRONMENT=on`. `TestSet` always ignores them."#;
+- The setting `ignore_environment` turns the variables off, in code or as `RSL_IGNORE_ENVIRONMENT=on`. The start still fails if the member would be
+  less protected than `RSL_SECRET_FILE`, `RSL_TLS_THUMBPRINTS`, `RSL_TLS_SUBJECTS` or `RSL_ADMIN` asks. Then set that setting by name in the program,
+  to `off` if the variable is meant for something else. `TestSet` always ignores all variables."#;
 
 const PORTED: &str = "A service that was written for the legacy library keeps its defaults, as does `Setup::new` in Rust. Without legacy members, it can
 [select faster ones, or all those of new services](FFI.md#settings). In Rust, call both `Setup::for_new_service` and `ConfigBuilder::for_new_service`.
