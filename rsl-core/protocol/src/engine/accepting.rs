@@ -406,6 +406,9 @@ impl Engine {
         self.cx.accepted = vote;
         self.acceptor.note_accepted(received_at);
         self.raise_promise(ballot);
+        if received_at.is_some() {
+            self.checkpoints.end_cut();
+        }
         self.checkpoints.schedule_if_due(&self.cx);
         seq
     }

@@ -271,6 +271,9 @@ impl Engine {
         let Some(retry) = self.learner.end_vote_fetch(&self.cx, &mut self.out, &mut self.claims, end) else {
             return;
         };
+        if self.acceptor.cache().is_empty() {
+            self.checkpoints.on_fetch_without_primary(&self.cx, self.learner.newest_vote_age());
+        }
         let caught_up = end == FetchEnd::CaughtUp;
         if self.cx.role == Role::Inactive || !self.cx.is_member() {
             // The learned records have removed this replica from the set [HARD-340].

@@ -92,6 +92,10 @@ pub(super) struct Checkpointing {
     /// Set when this secondary has finished saving a checkpoint, and must give the primary's permission back.
     /// Otherwise a member that always has a checkpoint due would keep the others from saving theirs.
     gives_turn_back: bool,
+    /// Since when this member has learned the votes of a working primary only from other members.
+    cut_off_since: Option<Instant>,
+    /// This member is cut off, and may begin the save that is due.
+    takes_turn: bool,
     /// Since when an operator waits for `ordered`.
     operator_waits_since: Option<Instant>,
     /// When the application was last seen to make progress, to save, or to be idle.
@@ -158,6 +162,8 @@ impl Checkpointing {
             last_save_duration: Duration::ZERO,
             has_turn: false,
             gives_turn_back: false,
+            cut_off_since: None,
+            takes_turn: false,
             operator_waits_since: None,
             progress_at: now,
             progress_decree: disk.executed,
@@ -254,6 +260,7 @@ impl Checkpointing {
     /// Cancels a pending save because of an election, unless the application requested that save [XFER-40].
     pub(super) fn cancel_automatic_save(&mut self) {
         self.pending.take_if(|pending| !pending.is_explicit);
+        self.end_cut();
     }
 
     /// Schedules a checkpoint after `decree`, because a client request asked for one. The application pauses
@@ -416,6 +423,7 @@ impl Checkpointing {
 
         self.paused_after = None;
         self.retry_save_at = None;
+        self.takes_turn = false;
         if !self.is_saving() {
             self.saving_since = cx.now;
         }

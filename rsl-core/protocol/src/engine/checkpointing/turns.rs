@@ -2,6 +2,7 @@
 //!
 //! The primary's heartbeat gives one secondary the *turn*, which is the permission to save. Each secondary
 //! answers whether it wants the turn. It gives the turn back when its save has ended, or seems to hang.
+//! A member that is cut off from a working primary gets no heartbeat, and takes the turn itself.
 
 use std::time::Duration;
 
@@ -18,11 +19,38 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const SAVE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long an operator's order waits for the turn, which a member with a hung save may hold [XFER-57].
 const ORDER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A member counts as cut off when only the others have heard a primary for this long, or for an election
+/// delay if that is longer [XFER-63].
+const CUT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Checkpointing {
+    /// Records the end of a fetch during which no vote came from a primary. `others_heard_ago` is the
+    /// shortest time since another member had heard one, when the fetch began. While they do, no election is
+    /// needed, and the log of this member grows [XFER-63].
+    pub(in crate::engine) fn on_fetch_without_primary(&mut self, cx: &Context, others_heard_ago: Duration) {
+        if others_heard_ago >= cx.election_delay {
+            return;
+        }
+        let since = *self.cut_off_since.get_or_insert(cx.now);
+        if cx.now.since(since) >= CUT_TIMEOUT.max(cx.election_delay) {
+            self.takes_turn = self.has_save_due(cx) && !self.is_saving();
+        }
+    }
+
+    /// Called when this member hears a primary, or stands for election.
+    pub(in crate::engine) const fn end_cut(&mut self) {
+        self.cut_off_since = None;
+        self.takes_turn = false;
+    }
+
+    fn has_save_due(&self, cx: &Context) -> bool {
+        self.wanted_save(cx.now).is_some_and(|decree| decree <= cx.passed)
+    }
+
     /// Records whether the primary's heartbeat allows this replica to save a checkpoint. Returns true if this
     /// replica wants the turn, because it is saving a checkpoint or has one due.
     pub(in crate::engine) fn on_turn_to_save(&mut self, cx: &Context, is_granted: bool) -> bool {
+        self.end_cut();
         // Only a heartbeat ends an operator's wait, so nobody saves out of turn while an election is needed.
         if self.ordered.is_none() {
             self.operator_waits_since = None;
@@ -37,8 +65,7 @@ impl Checkpointing {
         self.has_turn = (is_granted || order_timed_out) && !gives_turn_back;
         self.track_progress(cx);
 
-        let has_save_due = self.wanted_save(cx.now).is_some_and(|decree| decree <= cx.passed);
-        let asks_for_next_turn = has_save_due && !gives_turn_back;
+        let asks_for_next_turn = self.has_save_due(cx) && !gives_turn_back;
         let needs_turn = asks_for_next_turn || self.is_saving();
         cx.settings.takes_turns_to_save() && needs_turn && !self.is_stalled(cx)
     }
@@ -66,7 +93,7 @@ impl Checkpointing {
     /// Returns true if this member must wait for the primary's permission to save a checkpoint. Members also
     /// wait while there is no primary, so that saving does not keep them all from starting an election.
     pub(super) fn waits_for_turn(&self, cx: &Context, subscription: &Subscription) -> bool {
-        if !cx.settings.takes_turns_to_save() || cx.role == Role::Primary {
+        if !cx.settings.takes_turns_to_save() || cx.role == Role::Primary || self.takes_turn {
             return false;
         }
         // A checkpoint that a request triggers needs no permission, because the state must be saved at

@@ -7,7 +7,7 @@ use super::learner::{answer, fetch, fetch_after_wait};
 use crate::engine::{CheckpointInfo, Command, Event, FetchId, FetchOutcome, Parameters, Role};
 use crate::format::Record;
 use crate::types::{Ballot, Decree, Position};
-use crate::wire::{Header, Join, LogRange, Message};
+use crate::wire::{Header, Join, LogRange, Message, StatusResponse};
 
 /// It has accepted decree 5.
 fn behind(stores_state: bool) -> TestReplica {
@@ -349,4 +349,31 @@ fn an_empty_member_tries_the_checkpoint_of_its_inviter_before_the_whole_log() {
     };
     assert_eq!(copies_before_log(&mut empty(true), invite), [(2, 15); 3]);
     assert_eq!(copies_before_log(&mut empty(false), invite), []);
+}
+
+/// Without a working primary, a save would keep the member from the election [XFER-63].
+#[test]
+fn a_member_that_is_cut_off_from_a_working_primary_saves_without_a_turn() {
+    for (last_received_ago, saves) in [(0, true), (60_000, false)] {
+        let (settings, held) = (Parameters { saves_in_turn: true, ..settings(1) }, at(5, 2, 2));
+        let pause = settings.election_delay.max(Duration::from_secs(5));
+        let mut replica = TestReplica::new(settings, recovered(&configuration(1..=3), held, held.ballot), 1);
+        replica.command(Command::InstallCheckpoint(CheckpointInfo { decree: Decree(2), size: 500 }));
+        replica.give(vec![Event::SaveCheckpoint(Decree(6))]);
+        for through in [10, 20] {
+            assert!(!replica.engine.status().saving);
+            let held = replica.engine.status().accepted;
+            let Message::StatusResponse(status) = answer(at(through, 2, 2), held, 3, 0, 0) else {
+                unreachable!()
+            };
+            replica.receive(3, Message::StatusResponse(StatusResponse { last_received_ago, ..status }));
+            let (id, ..) = fetch(&mut replica).unwrap();
+            let Event::Fetched { mut records, .. } = votes(id, through) else { unreachable!() };
+            records.retain(|record| matches!(record, Record::Vote(vote) if vote.decree() >= held.decree));
+            replica.give(vec![Event::Fetched { fetch: id, records }]);
+            replica.wait(pause);
+            replica.give(vec![ended(id)]);
+        }
+        assert_eq!(replica.engine.status().saving, saves);
+    }
 }
