@@ -3,15 +3,17 @@
 //! Such a set serves without a majority of its full voters. It must then still get ready and delete logs. But
 //! a digest of the few binds the others when they return, so a short absence is waited out.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::agreement::is_sound;
 use super::recording::digest_kind;
 use crate::node::context::Context;
 use crate::node::service::Service;
+use crate::node::service::leading::others;
 use crate::node::service::rollout::offers_checkpoints;
 use crate::state_check::AWAITED_PAUSE;
-use crate::types::{Decree, Instant};
+use crate::types::{Decree, Instant, MemberId};
 use crate::wire::ServiceReport;
 
 /// How long a member is awaited that is down, or cannot compute a comparable digest.
@@ -41,6 +43,9 @@ pub(in crate::node::service) struct Solitude {
     /// This member has a digest that is later than `newest_recorded`.
     unrecorded: Lasting,
     newest_recorded: Decree,
+    /// The members that this primary has awaited in vain. They count as away, or else each digest and each
+    /// checkpoint would wait for them again.
+    silent: BTreeSet<MemberId>,
     is_over_waiting: bool,
     saves_alone: bool,
 }
@@ -54,6 +59,15 @@ impl Solitude {
     /// Whether the primary can expect a checkpoint from another member.
     pub(in crate::node::service) const fn expects_checkpoints(&self) -> bool {
         !self.saves_alone
+    }
+
+    /// Updates `silent`. `newest_digest` is the decree of the newest digest that `member` reports.
+    fn note_digest(&mut self, member: MemberId, newest_digest: Option<Decree>, is_overdue: bool) {
+        if is_overdue && newest_digest <= Some(self.newest_recorded) {
+            self.silent.insert(member);
+        } else if newest_digest >= Some(self.newest_recorded) {
+            self.silent.remove(&member);
+        }
     }
 }
 
@@ -75,8 +89,11 @@ impl Service {
             is_sound(report) && is_comparable && report.failed_digest.is_none()
         };
         let voters = || cx.members.full_voters().filter_map(|node| self.report_of(node.id));
-        let has_too_few_judges = voters().filter(can_judge).count() < cx.members.full_voters().count() / 2;
-        let has_source = self.reports_of_others(cx).any(offers_checkpoints);
+        let awaited_report =
+            |member| self.report_of(member).filter(|_| !self.solitude.silent.contains(&member));
+        let judges = cx.members.full_voters().filter_map(|node| awaited_report(node.id)).filter(can_judge);
+        let has_too_few_judges = judges.count() < cx.members.full_voters().count() / 2;
+        let has_source = others(cx).filter_map(awaited_report).any(offers_checkpoints);
         let slowest_digest = voters().filter_map(|report| report.digest_took).max().unwrap_or_default();
 
         let applied = cx.state.service.applied.lock();
@@ -102,6 +119,43 @@ impl Service {
             cx.reports.tell_tie(now);
         } else if is_alone_for_long || (is_unopposed && is_overdue) {
             cx.reports.tell_unopposed(now);
+        }
+        self.watch_silence(cx, is_overdue);
+    }
+
+    fn watch_silence(&mut self, cx: &Context, is_overdue: bool) {
+        // A secondary cannot tell who delays a record, so a new primary gives every member the whole wait.
+        if !cx.state.request_queue.is_open() {
+            return self.solitude.silent.clear();
+        }
+        self.solitude.silent.retain(|member| cx.members.contains(*member));
+        for member in others(cx) {
+            let Some(report) = self.report_of(member) else { continue };
+            let newest_digest = report.digests.iter().map(|(decree, _)| *decree).max();
+            self.solitude.note_digest(member, newest_digest, is_overdue);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// [V7-74]
+    #[test]
+    fn an_overdue_member_is_away_until_it_gives_a_current_digest() {
+        let mut solitude = Solitude::default();
+        for (recorded, digest, is_overdue, is_away) in [
+            (10, Some(5), false, false),
+            (10, Some(15), true, false),
+            (10, Some(10), true, true),
+            (20, None, false, true),
+            (30, Some(20), false, true),
+            (30, Some(30), false, false),
+        ] {
+            solitude.newest_recorded = Decree(recorded);
+            solitude.note_digest(MemberId::EMPTY, digest.map(Decree), is_overdue);
+            assert_eq!(!solitude.silent.is_empty(), is_away, "{recorded} {digest:?}");
         }
     }
 }
