@@ -96,6 +96,8 @@ pub(crate) struct Agreement {
     pub(crate) last_matched: Decree,
     /// Like `last_matched`, but a digest that does not bind this build counts as well.
     pub(crate) last_matched_or_exempt: Decree,
+    /// The last objection that the state has matched, unless this build is newer than the objector's.
+    matched_objection: Option<DigestRecord>,
     /// Some comparison has succeeded, even if only with an objection. This decides `is_certain`.
     has_ever_matched: bool,
 
@@ -157,6 +159,13 @@ impl Agreement {
     /// Whether that dispute is a tie.
     pub(crate) fn is_tied(&self) -> bool {
         self.objection.is_some_and(|record| record.basis == Basis::Tie)
+    }
+
+    /// Whether this state is on the older build's side of the open objection. The objection may be this
+    /// member's own digest, so the state must also have matched a deciding digest since it was loaded.
+    pub(crate) fn upholds_objection(&self) -> bool {
+        let is_proved = self.last_matched > Decree::ZERO && self.contradicted.is_none();
+        is_proved && self.is_disputed() && self.matched_objection == self.objection
     }
 
     /// The version of a newer build that changed this state before a rollback, unless the state has matched a
@@ -265,6 +274,9 @@ impl Agreement {
             Basis::OlderBuild(older) => {
                 if !is_match && self.applied_by > older {
                     self.contradicted.get_or_insert(record);
+                }
+                if is_match && self.applied_by <= older {
+                    self.matched_objection = Some(record);
                 }
             }
             Basis::Tie => {}
@@ -426,6 +438,25 @@ mod tests {
         let mut back = restarted(&newer, 1);
         back.execute(record(20, Basis::Majority), Some(RIGHT));
         assert_eq!((stops(&back), back.applied_by), (None, 1));
+    }
+
+    /// [V7-58]
+    #[test]
+    fn only_a_proved_state_of_the_older_build_upholds_an_objection() {
+        for (version, agreed, own, upholds) in [
+            (1, Some(RIGHT), RIGHT, true),
+            (1, None, RIGHT, false),
+            (1, Some(WRONG), RIGHT, false),
+            (1, Some(RIGHT), WRONG, false),
+            (2, Some(RIGHT), RIGHT, false),
+        ] {
+            let mut member = build(version);
+            member.execute(record(10, Basis::Majority), agreed);
+            member.execute(record(20, Basis::OlderBuild(1)), Some(own));
+            assert_eq!(member.upholds_objection(), upholds);
+            member.execute(record(30, Basis::Majority), None);
+            assert!(!member.upholds_objection());
+        }
     }
 
     /// [V7-58]

@@ -166,7 +166,9 @@ impl Service {
         // While the member catches up, an earlier match is not enough, because the digest must also cover the
         // commands that it has yet to apply.
         let has_caught_up = finished >= applied.joined_at.unwrap_or_else(|| cx.core.passed());
-        if has_caught_up && applied.checked().counts() {
+        // No digest may be agreed until the newer build is withdrawn, which waits for this member.
+        let upholds_objection = applied.agreement.upholds_objection() && applied.failed_digest.is_none();
+        if has_caught_up && (applied.checked().counts() || upholds_objection) {
             return None;
         }
         let awaited = "it has yet to reproduce an agreed digest of the state";
