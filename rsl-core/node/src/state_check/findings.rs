@@ -38,13 +38,15 @@ pub(crate) struct Finding {
     pub(crate) first: Option<CommandPosition>,
     /// Whether a member stops if it differs from a majority in this `Subject` (requests, answers or state).
     pub(crate) stops: bool,
+    /// Whether the set has a voting witness, for which the runbook has another entry.
+    pub(crate) has_witness: bool,
     /// The names of the values that this build has dropped from commands, if that can explain a verdict.
     pub(crate) dropped: Vec<String>,
 }
 
 impl Finding {
     pub(crate) const fn of(subject: Subject, difference: Difference) -> Finding {
-        Finding { subject, difference, first: None, stops: true, dropped: Vec::new() }
+        Finding { subject, difference, first: None, stops: true, has_witness: false, dropped: Vec::new() }
     }
 
     /// The text for the probes, which anybody may read. The name of a dropped value comes from a command.
@@ -103,6 +105,9 @@ impl fmt::Display for Finding {
                  process, as a seeded hash does. `rsl backup MEMBER FILE --on ID --unchecked` saves one member's state. \
                  {CHOOSE_STATE}"
             )?;
+        }
+        if self.has_witness && self.is_tie() {
+            return write!(f, " (see docs/RECOVERY.md#the-full-members-differ)");
         }
         write!(f, " (see {})", self.subject.section())
     }

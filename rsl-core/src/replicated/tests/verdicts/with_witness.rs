@@ -70,6 +70,10 @@ async fn two_members_that_differ_serve_and_keep_their_logs_until_a_state_is_chos
     // A start makes the members compare their digests.
     set.install(1, MISTAKEN).await;
     until(|| !findings(set.at(0)).differences.is_empty()).await;
+    let links_to_tie = |member: &Replicated<Sum>| {
+        bindings::health(member).not_ready.concat().contains("#the-full-members-differ")
+    };
+    until(|| set.running.iter().flatten().any(links_to_tie)).await;
     set.write(0, 1).await;
     let serves =
         |member: &Replicated<Sum>| member.is_leader() && bindings::health(member).not_ready.is_empty();

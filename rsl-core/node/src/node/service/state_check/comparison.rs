@@ -234,7 +234,10 @@ impl Service {
         });
         let own_digests = applied.digests.make_contiguous();
         let digest_difference = comparison.compare_states(now, own, own_digests, members, &reports);
-        let of_digests = digest_difference.map(|difference| Finding::of(Subject::State, difference));
+        let of_digests = digest_difference.map(|difference| Finding {
+            has_witness: members.has_voting_witness(),
+            ..Finding::of(Subject::State, difference)
+        });
 
         let of_state = of_missed_skip.or(verdict).or(of_digests);
         [of_answers, of_state].into_iter().flatten().collect()
