@@ -249,7 +249,9 @@ impl LegacyModel {
                     self.checkpoint_done(decree, size);
                     self.emit(Effect::Apply(Apply::StateCopied { decree }));
                 }
-                FetchOutcome::VotesEnded { .. } | FetchOutcome::CheckpointFailed => {}
+                FetchOutcome::VotesEnded { .. }
+                | FetchOutcome::CheckpointFailed
+                | FetchOutcome::CheckpointNotStored => {}
             }
             return;
         }
@@ -260,7 +262,9 @@ impl LegacyModel {
                 self.checkpoint_done(decree, size);
                 self.shut_down(StopReason::CheckpointCopied);
             }
-            FetchOutcome::CheckpointFailed => self.end_transfer(transfer.then, TransferEnd::StillBehind),
+            FetchOutcome::CheckpointFailed | FetchOutcome::CheckpointNotStored => {
+                self.end_transfer(transfer.then, TransferEnd::StillBehind)
+            }
         }
     }
 }

@@ -157,15 +157,25 @@ impl Claims {
         // failed.
         let duration = duration.min(cx.election_delay);
 
-        let key = (member, subject);
-        let is_member = |(other, _)| cx.peers.contains_key(&other);
-        cx.settings.limits.make_room(&mut self.backoffs, key, is_member, |backoff| backoff.until);
-        self.backoffs.insert(key, Backoff { count, duration, until: cx.now + duration });
+        self.insert(cx, (member, subject), Backoff { count, duration, until: cx.now + duration });
         // Do not alert the operator to refused votes or Prepares. They are normal while several candidates
         // compete.
         if count >= REPORT_AFTER && subject != Subject::Refusal {
             out.report(Report::Unproved { member, claim });
         }
+    }
+
+    /// Ignores the reports of `member` about `subject` for an election delay, because this replica has failed
+    /// to act on one. That does not count against the member.
+    pub(super) fn pause(&mut self, cx: &Context, member: MemberId, subject: Subject) {
+        let backoff = Backoff { count: 0, duration: initial_backoff(cx), until: cx.now + cx.election_delay };
+        self.insert(cx, (member, subject), backoff);
+    }
+
+    fn insert(&mut self, cx: &Context, key: (MemberId, Subject), backoff: Backoff) {
+        let is_member = |(other, _)| cx.peers.contains_key(&other);
+        cx.settings.limits.make_room(&mut self.backoffs, key, is_member, |backoff| backoff.until);
+        self.backoffs.insert(key, backoff);
     }
 
     /// Stops ignoring the reports of `member` about `subject`, because one has proved correct.

@@ -336,6 +336,8 @@ pub enum FetchOutcome {
     },
     /// Copying the checkpoint failed.
     CheckpointFailed,
+    /// The checkpoint could not be written to this replica's disk, which says nothing about the source.
+    CheckpointNotStored,
 }
 
 /// The address of one peer, and the state of the connection to it.

@@ -474,10 +474,14 @@ impl Learner {
         else {
             return false;
         };
-        if !matches!(outcome, FetchOutcome::CheckpointCopied { .. }) {
-            self.failed_copies.insert(source);
-            claims.back_off(cx, out, source, Subject::Checkpoint, Claim::Checkpoint(decree));
+        match outcome {
+            FetchOutcome::CheckpointCopied { .. } => return true,
+            FetchOutcome::CheckpointNotStored => claims.pause(cx, source, Subject::Checkpoint),
+            FetchOutcome::CheckpointFailed | FetchOutcome::VotesEnded { .. } => {
+                claims.back_off(cx, out, source, Subject::Checkpoint, Claim::Checkpoint(decree));
+            }
         }
+        self.failed_copies.insert(source);
         true
     }
 

@@ -16,6 +16,7 @@ use crate::net::learn::{self, LearnCanceller, LearnError, LearnStream};
 use crate::replica::files::Files;
 use crate::replica::shared::Shared;
 use crate::runtime::{Priority, ThreadGroup, ThreadSpawner};
+use crate::storage::PublishError;
 use crate::types::{Instant, LogLimit, MemberId};
 use crate::wire::Message;
 
@@ -264,10 +265,10 @@ impl Transfer<'_> {
         self.shared.mailbox.event(Event::Fetched { fetch: self.fetch, records });
     }
 
-    fn fetch_checkpoint<E: std::fmt::Display>(
+    fn fetch_checkpoint(
         &self,
         request: &Message,
-        copy: impl FnOnce(&mut dyn io::Read) -> Result<crate::engine::CheckpointInfo, E>,
+        copy: impl FnOnce(&mut dyn io::Read) -> Result<crate::engine::CheckpointInfo, PublishError>,
     ) -> FetchOutcome {
         let failed = |error: &dyn std::fmt::Display| {
             self.log_failure("cannot copy a checkpoint", error);
@@ -277,8 +278,15 @@ impl Transfer<'_> {
             Ok(stream) => stream,
             Err(error) => return failed(&error),
         };
-        match copy(&mut stream) {
+        let mut source = WatchedSource { stream: &mut stream, has_failed: false };
+        match copy(&mut source) {
             Ok(info) => FetchOutcome::CheckpointCopied { decree: info.decree, size: info.size },
+            Err(PublishError::Io(error)) if source.is_blameless_for(&error) => {
+                let what = "cannot copy a checkpoint, because the disk of this replica is full or fails \
+                            (see docs/RECOVERY.md#a-disk-is-full)";
+                self.log_failure(what, &error);
+                FetchOutcome::CheckpointNotStored
+            }
             Err(error) => {
                 if stream.has_timed_out() {
                     self.report_timeout();
@@ -286,5 +294,26 @@ impl Transfer<'_> {
                 failed(&error)
             }
         }
+    }
+}
+
+/// The stream of a checkpoint. A copy gives the same kind of error for its source and for the local disk.
+struct WatchedSource<'a> {
+    stream: &'a mut dyn io::Read,
+    has_failed: bool,
+}
+
+impl WatchedSource<'_> {
+    /// Whether the local disk has caused `error`. Errors about the received bytes are not from the system.
+    fn is_blameless_for(&self, error: &io::Error) -> bool {
+        !self.has_failed && (error.raw_os_error().is_some() || error.kind() == io::ErrorKind::StorageFull)
+    }
+}
+
+impl io::Read for WatchedSource<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.stream
+            .read(into)
+            .inspect_err(|error| self.has_failed |= error.kind() != io::ErrorKind::Interrupted)
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::harness::{TestReplica, at, ballot, configuration, header, prepare, recovered, settings, vote};
 use super::learner::{answer, fetch, fetch_after_wait};
-use crate::engine::{CheckpointInfo, Command, Event, FetchId, FetchOutcome, Parameters, Role};
+use crate::engine::{CheckpointInfo, Command, Event, FetchId, FetchOutcome, Parameters, Report, Role};
 use crate::format::Record;
 use crate::types::{Ballot, Decree, Position};
 use crate::wire::{Header, Join, LogRange, Message, StatusResponse};
@@ -375,5 +375,21 @@ fn a_member_that_is_cut_off_from_a_working_primary_saves_without_a_turn() {
             replica.give(vec![ended(id)]);
         }
         assert_eq!(replica.engine.status().saving, saves);
+    }
+}
+
+/// [HARD-362]
+#[test]
+fn a_full_disk_does_not_count_against_the_source() {
+    for (outcome, blames) in
+        [(FetchOutcome::CheckpointFailed, true), (FetchOutcome::CheckpointNotStored, false)]
+    {
+        let mut replica = behind(false);
+        for _ in 0..5 {
+            let (id, ..) = offer(&mut replica, 2, 16).or_else(|| fetch_after_wait(&mut replica)).unwrap();
+            replica.give(vec![Event::FetchEnded { fetch: id, outcome }]);
+            replica.wait(settings(1).election_delay);
+        }
+        assert_eq!(replica.reports.iter().any(|report| matches!(report, Report::Unproved { .. })), blames);
     }
 }
