@@ -297,7 +297,13 @@ impl Replica<'_> {
             relearn: None,
             logs,
         };
-        Ok(Restored { recovered, log, notes: Vec::new(), saving_refused: self.saving_refused })
+        Ok(Restored {
+            recovered,
+            log,
+            notes: Vec::new(),
+            saving_refused: self.saving_refused,
+            has_new_checkpoint: false,
+        })
     }
 
     /// How much later the newest log was modified than the checkpoint, or than the first replayed log if

@@ -2,6 +2,7 @@
 
 mod answers;
 mod contract;
+mod copies;
 mod exclusion;
 mod execution;
 mod failing_application;
