@@ -239,7 +239,9 @@ pub(super) const fn needs_links(event: &NodeEvent) -> bool {
     matches!(
         event,
         NodeEvent::Resolved(..)
-            | NodeEvent::Engine(Event::Closed(_) | Event::HandOver(_) | Event::Traffic(_))
+            | NodeEvent::Engine(
+                Event::Closed(_) | Event::HandOver(_) | Event::HandOverForRestart(_) | Event::Traffic(_)
+            )
     )
 }
 

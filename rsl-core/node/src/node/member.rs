@@ -318,7 +318,7 @@ impl Member {
                 self.receive(cx, now, from, message, announcement.as_deref(), actions)
             }
             // The legacy library knows neither a handover nor the heartbeats with which one begins.
-            NodeEvent::Engine(Event::HandOver(member))
+            NodeEvent::Engine(Event::HandOver(member) | Event::HandOverForRestart(member))
                 if self.identity.features_of(member) == Some(LEGACY_FEATURES) =>
             {
                 tracing::warn!(%member, "this member has not taken over: the legacy library knows no handover");

@@ -14,7 +14,7 @@ use super::claims::Claim;
 use super::context::Role;
 use super::core::Engine;
 use super::effect::{Destination, QuestionId};
-use super::handover::{Cause, HandoverRequest};
+use super::handover::{Cause, HandoverRequest, UNORDERED};
 use super::heartbeats::Heartbeats;
 use super::leadership::Reason;
 use super::pace::Pace;
@@ -23,7 +23,7 @@ use super::proposer::TermEnd;
 use super::report::Report;
 use super::right_to_vote::Circumstances;
 use crate::types::{Ballot, Decree, MemberId, RareBranch};
-use crate::wire::{Named, Prepare, PrimaryCookie, Vote};
+use crate::wire::{Header, Named, Prepare, PrimaryCookie, Vote};
 
 impl Engine {
     /// Activates an inactive replica if it is a member of the current configuration [PROTO-59] [PROTO-162].
@@ -425,7 +425,10 @@ impl Engine {
                 if cause == Cause::Ordered && self.cx.role == Role::Primary {
                     self.handover.claims.keep_lead(&self.cx);
                 }
-                self.out.ask_for_leadership(&self.cx, Named::TransferRequest);
+                self.handover.claims.on_order(&self.cx, cause == Cause::Restart);
+                let payload = if cause == Cause::Restart { UNORDERED } else { 0 };
+                let request = |header| Named::TransferRequest(Header { payload, ..header });
+                self.out.ask_for_leadership(&self.cx, request);
             } else {
                 self.hand_over_to(successor, cause);
             }

@@ -95,7 +95,7 @@ impl Emitter {
         self.send(cx, to, Named::StatusQuery(query));
     }
 
-    pub(super) fn ask_for_leadership(&mut self, cx: &Context, request: fn(Header) -> Named) {
+    pub(super) fn ask_for_leadership(&mut self, cx: &Context, request: impl FnOnce(Header) -> Named) {
         let primary = cx.promised.member;
         if cx.role == Role::Secondary && cx.is_voting && cx.peers.contains_key(&primary) {
             self.send(cx, Destination::Peer(primary), request(cx.term_header()));

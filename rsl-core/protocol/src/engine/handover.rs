@@ -39,7 +39,8 @@ const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
 const TAKE_OVER_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest pause, in election delays, before a primary again raises its ballot above a member's promise.
 const MAX_OUTBID_PAUSE_DELAYS: u32 = 8;
-/// The payload of a `TakeOver` that no operator has ordered. Release 2.0.0 always sends 0.
+/// The payload of a `TakeOver` or a `TransferRequest` whose successor is not to keep the lead against a
+/// better claim. Release 2.0.0 always sends 0.
 pub(super) const UNORDERED: u64 = 1;
 
 /// Who wants a handover.
@@ -47,6 +48,9 @@ pub(super) const UNORDERED: u64 = 1;
 pub(super) enum Cause {
     /// An operator or the application has named the successor. The writes may be slowed for it.
     Ordered,
+    /// An operator is about to restart this primary. Unlike after `Ordered`, the successor does not keep the
+    /// lead against a better claim.
+    Restart,
     /// A change of the members takes this primary's vote. The writes may be slowed for it too.
     ChangeOfMembers,
     /// The library itself. It costs the clients no more than `TRANSFER_TIMEOUT`.
@@ -262,6 +266,9 @@ impl Handover {
         // A member does not acknowledge the votes that it has fetched, so it may need another vote.
         if !cx.has_recent_ack(member) {
             self.needs_vote = true;
+        }
+        if cause == Cause::Restart {
+            self.claims.await_restart(cx);
         }
         self.catch_up = None;
         self.successor = Some(Successor {

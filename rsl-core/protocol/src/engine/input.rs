@@ -151,6 +151,9 @@ pub enum Event {
     /// Hands leadership over to the member that an operator has named. Only the primary and that member act
     /// on the event.
     HandOver(MemberId),
+    /// Like [`HandOver`](Event::HandOver), for a primary that is about to be restarted. The priorities stay
+    /// in force, but that process does not claim the lead back for a while [V7-71].
+    HandOverForRestart(MemberId),
     /// Like [`HandOver`](Event::HandOver), for a primary that loses its vote in a change of the members. The
     /// library has chosen this successor, so it yields to a member with a better claim.
     LeaveTo(MemberId),

@@ -8,7 +8,7 @@
 use super::context::Role;
 use super::core::Engine;
 use super::effect::{Destination, Effect};
-use super::handover::{Cause, TRANSFER_TIMEOUT};
+use super::handover::{Cause, TRANSFER_TIMEOUT, UNORDERED};
 use super::input::{Direction, Origin};
 use super::log_book::AcceptorState;
 use super::membership::on_join_request;
@@ -400,7 +400,10 @@ impl Engine {
                 self.leadership.take_over(&self.cx, TRANSFER_TIMEOUT / 2);
             }
             Named::Subscribe(_) => self.heartbeats.on_subscribe(&self.cx, header.member),
-            Named::TransferRequest(_) => self.hand_over_to(header.member, Cause::Ordered),
+            Named::TransferRequest(_) => {
+                let cause = if header.payload == UNORDERED { Cause::Restart } else { Cause::Ordered };
+                self.hand_over_to(header.member, cause)
+            }
             Named::PreferredTransferRequest(_)
                 if self.handover.may_begin(&self.cx, &self.proposer, header.member)
                     && self.handover.claims.yields_to(&self.cx, header) =>

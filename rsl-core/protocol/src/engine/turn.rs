@@ -143,6 +143,7 @@ impl Engine {
             }
             Event::Traffic(member) => self.leadership.note_traffic(member),
             Event::HandOver(member) => self.handover.name_successor(member, Cause::Ordered),
+            Event::HandOverForRestart(member) => self.handover.name_successor(member, Cause::Restart),
             Event::LeaveTo(member) => self.handover.name_successor(member, Cause::ChangeOfMembers),
             Event::Priorities(priorities) => self.cx.priorities = *priorities,
             Event::Ready(is_ready) => self.handover.claims.set_ready(is_ready),

@@ -50,6 +50,9 @@ pub enum Request {
     },
     /// Begins to hand leadership to this member.
     Transfer(MemberId),
+    /// Like `Transfer`, for a primary that is about to be restarted. It does not override the priorities.
+    /// Release 2.0.0 reads it as a `Transfer`.
+    TransferForRestart(MemberId),
     /// Begins to save a checkpoint of this decree or a later one.
     Checkpoint(Decree),
     /// Asks a primary to copy a checkpoint of this decree or a later one from another member. A replica that
@@ -366,6 +369,11 @@ impl Request {
             Request::UncheckedBackup(pause_ms) => field_frame(request::UNCHECKED_BACKUP, pause_ms),
             Request::WrittenBytes => empty_frame(request::WRITTEN_BYTES),
             Request::Transfer(id) => frame(request::TRANSFER, |out| put_member_id(*id, LAYOUT, out)),
+            Request::TransferForRestart(id) => frame(request::TRANSFER, |out| {
+                put_member_id(*id, LAYOUT, out)?;
+                out.put_u8(1);
+                Ok(())
+            }),
             Request::Checkpoint(decree) => frame(request::CHECKPOINT, |out| {
                 out.put_u64_le(decree.0);
                 Ok(())
@@ -428,7 +436,11 @@ impl Request {
             request::UNCHECKED_BACKUP => Request::UncheckedBackup(Field::read(&mut reader)?),
             request::WRITTEN_BYTES => Request::WrittenBytes,
             request::RESUME => Request::Resume(reader.u64("offset")?),
-            request::TRANSFER => Request::Transfer(reader.member_id(LAYOUT)?),
+            request::TRANSFER => {
+                let id = reader.member_id(LAYOUT)?;
+                let is_for_restart = reader.u8("restart").is_ok_and(|flag| flag != 0);
+                if is_for_restart { Request::TransferForRestart(id) } else { Request::Transfer(id) }
+            }
             request::CHECKPOINT => Request::Checkpoint(Decree(reader.u64("decree")?)),
             request::COPY_CHECKPOINT => Request::CopyCheckpoint(Decree(reader.u64("decree")?)),
             request::FINDINGS => Request::Findings,

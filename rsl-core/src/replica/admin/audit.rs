@@ -70,7 +70,9 @@ fn line(sender: &Requester, request: &Request) -> String {
         Request::OwnMove { moved, .. } => {
             format!("{}, for the operator there", describe_edit(&Edit::Move(moved.clone())))
         }
-        Request::Transfer(id) => format!("transfer leadership to member {id:?}"),
+        Request::Transfer(id) | Request::TransferForRestart(id) => {
+            format!("transfer leadership to member {id:?}")
+        }
         Request::Checkpoint(decree) => format!("save a checkpoint of decree {decree}"),
         Request::CopyCheckpoint(decree) => format!("copy a checkpoint of decree {decree}"),
         Request::Copy { .. } => "take a backup".to_owned(),

@@ -178,7 +178,9 @@ impl Administration {
             Request::Change { edit, force: true } => self.change(edit, Check::Nothing),
             // The tool sends every other change that is not forced as a wish.
             Request::Change { edit: edit @ Edit::Add(_), .. } => self.change(edit, Check::Newcomers),
-            Request::Transfer(member) if self.replica.configuration().1.is_witness(*member) => {
+            Request::Transfer(member) | Request::TransferForRestart(member)
+                if self.replica.configuration().1.is_witness(*member) =>
+            {
                 failed(format_args!("member {member} is a witness, which cannot be handed the lead"))
             }
             Request::Checkpoint(_) | Request::UncheckedBackup(_) if shared.config.is_witness => {
@@ -189,7 +191,11 @@ impl Administration {
                 self.replica.hand_over_to(*member);
                 Answer::Done
             }
-            Request::Transfer(_) => Answer::NotPrimary,
+            Request::TransferForRestart(member) if self.replica.is_primary() || *member == shared.node.id => {
+                shared.mailbox.event(Event::HandOverForRestart(*member));
+                Answer::Done
+            }
+            Request::Transfer(_) | Request::TransferForRestart(_) => Answer::NotPrimary,
             Request::Checkpoint(decree) => {
                 shared.mailbox.event(Event::OrderCheckpoint(*decree));
                 Answer::Done

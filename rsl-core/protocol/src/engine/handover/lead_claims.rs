@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::{TRANSFER_TIMEOUT, UNORDERED};
 use crate::engine::checkpointing::Checkpointing;
-use crate::engine::context::Context;
+use crate::engine::context::{Context, Term};
 use crate::engine::effect::Destination;
 use crate::engine::emitter::Emitter;
 use crate::engine::prng::Prng;
@@ -31,6 +31,9 @@ const FIRST_BACKOFF: Duration = Duration::from_secs(2);
 const MAX_BACKOFF: Duration = Duration::from_secs(640);
 /// A member that has led for this long no longer counts as failing.
 const PROVEN_TIME: Duration = Duration::from_secs(30);
+/// How long a member that has handed over for its restart claims nothing. It is the default time that
+/// `rsl roll` gives to a restart.
+const RESTART_TIME: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Claim {
@@ -72,6 +75,12 @@ pub(in crate::engine) struct LeadClaims {
     /// When this replica was told to take over on an operator's order. It stays set during that election and
     /// the resulting term.
     ordered_to_lead_at: Option<Instant>,
+    /// The term whose primary this replica has asked to hand over for a restart. A primary of release 2.0.0
+    /// takes that for an ordinary order.
+    relieved_term: Option<Term>,
+    /// Until then, this replica expects its own restart. The new process knows nothing of that, and so claims
+    /// the lead at once.
+    awaits_restart_until: Instant,
 }
 
 /// The member that should lead when primaries are spread over machines: the full voter with the highest hash
@@ -104,7 +113,18 @@ impl LeadClaims {
 
     /// Records whether an operator has ordered the take-over that the primary asks for with this header.
     pub(in crate::engine) fn on_take_over(&mut self, cx: &Context, take_over: &Header) {
-        self.ordered_to_lead_at = (take_over.payload != UNORDERED).then_some(cx.now);
+        let is_ordered = take_over.payload != UNORDERED && self.relieved_term != Some(cx.term());
+        self.ordered_to_lead_at = is_ordered.then_some(cx.now);
+    }
+
+    /// Records whether this replica asks for the lead only because its primary is to be restarted.
+    pub(in crate::engine) fn on_order(&mut self, cx: &Context, is_for_restart: bool) {
+        self.relieved_term = is_for_restart.then(|| cx.term());
+    }
+
+    /// Keeps this replica from taking the lead back just before it is stopped.
+    pub(super) fn await_restart(&mut self, cx: &Context) {
+        self.awaits_restart_until = cx.now + RESTART_TIME;
     }
 
     /// Records that an operator has named this replica, which leads already.
@@ -150,7 +170,7 @@ impl LeadClaims {
             self.handovers.remove(&primary);
         }
 
-        let claim = self.claim(cx);
+        let claim = self.claim(cx).filter(|_| cx.now >= self.awaits_restart_until);
         if self.next_request.map(|(claim, _)| claim) != claim {
             self.next_request = claim.map(|claim| (claim, cx.now + first_wait(cx, claim)));
         }

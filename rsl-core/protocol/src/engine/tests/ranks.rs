@@ -109,6 +109,20 @@ fn an_order_overrides_the_ranks_for_one_term() {
 
 /// [V7-71]
 #[test]
+fn a_handover_for_a_restart_holds_back_only_the_former_primary() {
+    for told in [1, 3] {
+        let mut cluster = ranked(&[3, 2, 1]);
+        led_by(&mut cluster, 1, 15 * SECOND);
+        cluster.run(SECOND);
+        tell(&mut cluster, told, Event::HandOverForRestart(id(3)));
+        assert_eq!(primaries(&mut cluster, 590 * SECOND), [1, 3, 2]);
+        // The restart has not come.
+        led_by(&mut cluster, 1, 30 * SECOND);
+    }
+}
+
+/// [V7-71]
+#[test]
 fn an_order_that_names_the_primary_keeps_it() {
     let mut cluster = ranked(&[3, 2, 1]);
     cluster.cut = vec![1];

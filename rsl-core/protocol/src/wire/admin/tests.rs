@@ -96,6 +96,8 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
         ..Description::default()
     };
     assert_eq!(Request::decode(&Request::Leadership(2000).encode().unwrap()), Ok(Request::Leadership(2000)));
+    let for_restart = Request::TransferForRestart(id);
+    assert_eq!(Request::decode(&for_restart.encode().unwrap()), Ok(for_restart));
     let leadership = |ballot| {
         Answer::Leadership(Box::new(Leadership {
             description: description.clone(),

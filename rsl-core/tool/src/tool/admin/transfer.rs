@@ -43,7 +43,7 @@ impl TransferArgs {
     pub fn run(self) -> ExitCode {
         let id = self.id;
         self.common.run("transfer", |set| {
-            transfer(set, id)?;
+            transfer(set, id, Request::Transfer(id))?;
             Ok(Done::new(
                 escaped(format_args!("member {id} is the primary")),
                 json!({ "primary": id.to_string() }),
@@ -52,7 +52,7 @@ impl TransferArgs {
     }
 }
 
-/// Hands the lead from the primary at `address` to the member `successor`.
+/// Hands the lead from the primary at `address`, which is about to be restarted, to the member `successor`.
 pub(in crate::tool) fn hand_over(
     address: &str,
     successor: MemberId,
@@ -66,12 +66,12 @@ pub(in crate::tool) fn hand_over(
     if !does_primary_obey && !set.contact(successor)?.would_obey() {
         return Err("the setting admin lets this machine give no commands".to_owned());
     }
-    transfer(&mut set, successor)
+    transfer(&mut set, successor, Request::TransferForRestart(successor))
 }
 
-fn transfer(set: &mut Set, id: MemberId) -> Result<(), String> {
+fn transfer(set: &mut Set, id: MemberId, request: Request) -> Result<(), String> {
     set.refuse_witness(id, "cannot be handed the lead")?;
-    let mut transfer = Transfer { id, last_ordered: None, backlog: Backlog::Unknown };
+    let mut transfer = Transfer { id, request, last_ordered: None, backlog: Backlog::Unknown };
     set.wait(TRANSFER_TIMEOUT, |set| transfer.poll(set))
 }
 
@@ -79,6 +79,7 @@ fn transfer(set: &mut Set, id: MemberId) -> Result<(), String> {
 struct Transfer {
     /// The *successor*, which is the member that is to lead.
     id: MemberId,
+    request: Request,
     last_ordered: Option<Instant>,
     backlog: Backlog,
 }
@@ -93,7 +94,7 @@ impl Transfer {
         {
             // A member that leads by chance needs the order too, or it would yield to a higher priority.
             if self.last_ordered.is_none() && (successor.takes_commands().is_ok() || is_outranked(set, id)) {
-                successor.command(&Request::Transfer(id))?;
+                successor.command(&self.request)?;
                 self.last_ordered = Some(Instant::now());
             }
             return Ok(match set.confirm(successor) {
@@ -139,9 +140,9 @@ impl Transfer {
         if let Some(successor) = successor
             && successor.takes_commands().is_ok()
         {
-            successor.command(&Request::Transfer(id))?;
+            successor.command(&self.request)?;
         } else {
-            set.command_primary(&Request::Transfer(id))?;
+            set.command_primary(&self.request)?;
         }
         self.last_ordered = Some(Instant::now());
 

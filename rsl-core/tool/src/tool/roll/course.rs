@@ -118,9 +118,6 @@ impl<'a> Roll<'a> {
             }
 
             self.restart(&member)?;
-            if former_leader.as_ref() == Some(id) {
-                self.hand_back(id);
-            }
         }
         Ok(())
     }
@@ -255,24 +252,10 @@ impl<'a> Roll<'a> {
         if !runs_this_library(leader) {
             return Err("it runs the legacy library".to_owned());
         }
-        let successor = successor.ok_or("no other voter runs this library")?;
+        let successor = successor.ok_or("no other ready full member runs this library")?;
         admin::hand_over(&leader.address, member_id(&successor.id)?, self.pace.timeout)?;
         self.operator.report(&format!("member {} has handed the lead to member {}", leader.id, successor.id));
         Ok(())
-    }
-
-    /// A handover overrides the priorities, so the lead would not come home by itself [V7-71].
-    fn hand_back(&mut self, id: &str) {
-        let leader = self.view.members.iter().find(|member| member.leads);
-        let Some((member, leader)) = self.view.get(id).zip(leader) else { return };
-        if leader.lead_priority().is_none() || member.lead_priority() <= leader.lead_priority() {
-            return;
-        }
-        let result = member_id(id).and_then(|id| admin::hand_over(&leader.address, id, self.pace.timeout));
-        self.operator.report(&match result {
-            Ok(()) => format!("member {id} has the higher priority, and leads again"),
-            Err(why) => format!("member {id} has the higher priority, but does not lead: {why}"),
-        });
     }
 
     /// Polls the set until `step` has a result. Its inner error says what it waits for.
