@@ -64,7 +64,7 @@ pub(super) fn advice(history: &History) -> Vec<Advice> {
 
     for (index, replica) in now.replicas.iter().enumerate() {
         if let Ok(status) = replica {
-            check_lag(history, now, index, status, &mut found);
+            check_lag(history, index, status, &mut found);
             if let Some(why) = &status.unready {
                 // The set does not count on a replica that has been removed.
                 let is_member = history.members.as_ref().is_none_or(|members| {
@@ -142,12 +142,9 @@ pub(super) fn makes_progress(history: &History) -> bool {
     has_advanced && !has_primary
 }
 
-fn check_lag(history: &History, now: &Sample, index: usize, status: &ReplicaStatus, found: &mut AdviceList) {
-    let lag_in = |sample: &Sample| match &sample.replicas[index] {
-        Ok(status) => sample.newest().saturating_sub(status.decree),
-        Err(_) => 0,
-    };
-    let distance = lag_in(now);
+fn check_lag(history: &History, index: usize, status: &ReplicaStatus, found: &mut AdviceList) {
+    let lag_in = |sample: &Sample| sample.replicas[index].as_ref().map_or(0, |status| status.lag);
+    let distance = status.lag;
     if distance < LAG_THRESHOLD {
         return;
     }
@@ -208,6 +205,7 @@ pub(in crate::tool) mod tests {
             member: member.to_owned(),
             role,
             decree,
+            lag: 0,
             ballot: 1,
             ballot_of: "1".to_owned(),
             configuration: 1,

@@ -24,6 +24,8 @@ pub(in crate::tool) struct ReplicaStatus {
     /// The number of its role.
     pub(in crate::tool) role: u32,
     pub(in crate::tool) decree: u64,
+    /// The number of decrees that it lacks. [`History::add`] sets it.
+    pub(in crate::tool) lag: u64,
     pub(in crate::tool) ballot: u32,
     pub(in crate::tool) ballot_of: String,
     pub(in crate::tool) configuration: u32,
@@ -55,6 +57,7 @@ impl ReplicaStatus {
             member: header.member.to_string(),
             role: status.state,
             decree: header.decree.0,
+            lag: 0,
             ballot: header.ballot.id,
             ballot_of: header.ballot.member.to_string(),
             configuration: header.configuration,
@@ -192,7 +195,18 @@ impl History {
         self.ids[index].as_ref().map_or_else(|| address.clone(), |id| format!("{id} at {address}"))
     }
 
-    pub(in crate::tool) fn add(&mut self, sample: Sample) {
+    /// Adds a sample, and measures each replica's lag. Replicas answer at different moments, so a lag is the
+    /// distance to what any of them had in the previous sample. One that did not answer then counts with its
+    /// present decree, which can only overstate a lag. Returns whether there is such a replica.
+    pub(in crate::tool) fn add(&mut self, mut sample: Sample) -> bool {
+        let earlier = |index: usize| self.last()?.replicas[index].as_ref().ok();
+        let newcomers = sample.replicas.iter().enumerate().filter(|(index, _)| earlier(*index).is_none());
+        let of_newcomers = newcomers.filter_map(|(_, replica)| Some(replica.as_ref().ok()?.decree)).max();
+        let expected = of_newcomers.max(self.last().map(Sample::newest)).unwrap_or(0);
+        for status in sample.replicas.iter_mut().flatten() {
+            status.lag = expected.saturating_sub(status.decree);
+        }
+
         if self.samples.len() == MAX_SAMPLES {
             self.samples.pop_front();
         }
@@ -202,6 +216,7 @@ impl History {
             }
         }
         self.samples.push_back(sample);
+        of_newcomers.is_some()
     }
 
     pub(in crate::tool) fn last(&self) -> Option<&Sample> {

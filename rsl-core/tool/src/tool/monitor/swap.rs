@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::advice::{Urgency, advice};
 use super::history::{History, PRIMARY, ReplicaStatus, SECONDARY, Sample};
 
-/// Replicas do not answer at the same moment, so an up-to-date one can seem to lag by this many decrees.
-const LAG_TOLERANCE: u64 = 100;
+/// One sample may follow another at once, so an up-to-date replica can lack this many decrees in flight.
+pub(super) const LAG_TOLERANCE: u64 = 100;
 /// An idle set chooses two heartbeats in this time.
 pub(in crate::tool) const PROGRESS_WINDOW: Duration = Duration::from_secs(5);
 /// A smaller set has no majority without one of its voters.
@@ -27,7 +27,7 @@ pub(super) fn obstacles(history: &History) -> Vec<String> {
         reasons.push("with fewer than 3 voting members the set stops while one is swapped".to_owned());
     }
     reasons.extend(history.voters().filter_map(|index| match &latest.replicas[index] {
-        Ok(status) => lag(latest, status).or_else(|| unreadiness(status)),
+        Ok(status) => lag(status).or_else(|| unreadiness(status)),
         Err(why) => Some(silence(history, index, why)),
     }));
     [reasons, transitions(latest), alarms(history)].concat()
@@ -39,9 +39,9 @@ pub(in crate::tool) fn silence(history: &History, index: usize, why: &str) -> St
 }
 
 /// Why a replica does not accept the newest log entries.
-pub(in crate::tool) fn lag(sample: &Sample, status: &ReplicaStatus) -> Option<String> {
+pub(in crate::tool) fn lag(status: &ReplicaStatus) -> Option<String> {
     let member = &status.member;
-    let distance = sample.newest() - status.decree;
+    let distance = status.lag;
     if !matches!(status.role, PRIMARY | SECONDARY) {
         let reason = status.unready.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         return Some(format!("{member} is {}{reason}", crate::tool::ask::role(status.role)));
@@ -132,12 +132,30 @@ mod tests {
     fn every_member_has_to_advance_and_be_near() {
         assert_eq!(reasons_against_swap(&watched(&[(49, 50), (48, 49), (49, 50)])), [""; 0]);
         assert_eq!(reasons_against_swap(&watched(&[(4, 5), (4, 5)])).len(), 1);
-        assert_eq!(reasons_against_swap(&watched(&[(4, 500), (4, 500), (4, 5)])), ["3 lags by 495 decrees"]);
+        assert_eq!(
+            reasons_against_swap(&watched(&[(499, 500), (499, 500), (4, 5)])),
+            ["3 lags by 494 decrees"]
+        );
         let paused = reasons_against_swap(&watched(&[(49, 50), (49, 50), (49, 49)]));
         assert!(
             matches!(&paused[..], [only] if only.starts_with("3 is not seen to accept log entries")),
             "{paused:?}"
         );
+    }
+
+    #[test]
+    fn a_member_that_answers_late_makes_no_other_lag() {
+        assert_eq!(reasons_against_swap(&watched(&[(100, 600), (100, 600), (400, 900)])), [""; 0]);
+    }
+
+    #[test]
+    fn a_lag_counts_even_if_the_members_ahead_answer_for_the_first_time() {
+        let behind = || status("3", SECONDARY, 5);
+        let all = || vec![status("1", PRIMARY, 500), status("2", SECONDARY, 500), behind()];
+        let alone = vec![Err("no".to_owned()), Err("no".to_owned()), behind()];
+        for samples in [vec![all()], vec![alone, all()]] {
+            assert_eq!(obstacles(&history(samples)), ["3 lags by 495 decrees"]);
+        }
     }
 
     #[test]

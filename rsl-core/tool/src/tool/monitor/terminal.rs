@@ -75,7 +75,7 @@ impl Cells {
                 Ok(status) => cells.extend([
                     marked_role(&role(status.role), status.is_witness),
                     status.decree.to_string(),
-                    (latest.newest() - status.decree).to_string(),
+                    status.lag.to_string(),
                     format!("{}{}", status.version, if status.is_legacy { ", legacy" } else { "" }),
                     first_decree(status.log_from),
                     status.checkpoint.map_or_else(

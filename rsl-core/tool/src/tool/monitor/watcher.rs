@@ -9,6 +9,7 @@ use rsl_core::types::{Decree, MemberSet};
 use rsl_core_protocol::wire::admin::Description;
 
 use super::history::{History, ReplicaStatus, Sample, reason};
+use super::swap::LAG_TOLERANCE;
 use crate::tool::ask;
 
 /// The timeout for polling one replica.
@@ -19,17 +20,22 @@ pub(in crate::tool) struct Watcher {
     pub(in crate::tool) history: Arc<Mutex<History>>,
     /// The configuration, and the newest checkpoint, at which the members were last looked for.
     source: Option<MemberSource>,
+    /// The latest sample shows a lag, but has compared answers from different moments.
+    doubts_lag: bool,
 }
 
 impl Watcher {
     pub(in crate::tool) fn new(history: History) -> Watcher {
-        Watcher { history: Arc::new(Mutex::new(history)), source: None }
+        Watcher { history: Arc::new(Mutex::new(history)), source: None, doubts_lag: false }
     }
 
-    /// Asks every replica, and once more if they tell of further members.
+    /// Asks every replica. Asks again if they tell of further members, and if a lag may be overstated.
     pub(in crate::tool) fn poll(&mut self) {
         let addresses_have_changed = self.sample();
         if addresses_have_changed {
+            self.sample();
+        }
+        if self.doubts_lag {
             self.sample();
         }
     }
@@ -46,7 +52,10 @@ impl Watcher {
             Ok(reply) => Ok(ReplicaStatus::new(&reply.answer, reply.description.as_ref())),
             Err(why) => Err(reason(why.clone())),
         });
-        self.history.lock().add(Sample { at: Instant::now(), replicas: replicas.collect() });
+        let may_overstate =
+            self.history.lock().add(Sample { at: Instant::now(), replicas: replicas.collect() });
+        let shows_lag = |sample: &Sample| sample.answered().any(|status| status.lag > LAG_TOLERANCE);
+        self.doubts_lag = may_overstate && self.history.lock().last().is_some_and(shows_lag);
 
         let replies: Vec<Reply> = replies.into_iter().flatten().collect();
         let Some(members) = self.discover_members(&replies) else { return false };

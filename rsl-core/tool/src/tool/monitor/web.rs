@@ -60,11 +60,7 @@ fn state(history: &History) -> Value {
         Some(latest) => {
             // The three lists have one entry for each address, in the same order.
             let named = history.addresses.iter().zip(&history.ids).zip(&latest.replicas);
-            named
-                .map(|((address, id), replica)| {
-                    replica_state(address, id.as_deref(), replica, latest.newest())
-                })
-                .collect()
+            named.map(|((address, id), replica)| replica_state(address, id.as_deref(), replica)).collect()
         }
     };
     let now = Instant::now();
@@ -72,14 +68,13 @@ fn state(history: &History) -> Value {
         .samples
         .iter()
         .map(|sample| {
-            let newest = sample.newest();
             let role_and_lag = |replica: &Result<ReplicaStatus, String>| match replica {
-                Ok(status) => json!([status.role, newest - status.decree]),
+                Ok(status) => json!([status.role, status.lag]),
                 Err(_) => Value::Null,
             };
             json!({
                 "ago": now.duration_since(sample.at).as_secs_f64(),
-                "newest": newest,
+                "newest": sample.newest(),
                 "replicas": sample.replicas.iter().map(role_and_lag).collect::<Vec<_>>(),
             })
         })
@@ -99,12 +94,7 @@ fn state(history: &History) -> Value {
     })
 }
 
-fn replica_state(
-    address: &str,
-    id: Option<&str>,
-    replica: &Result<ReplicaStatus, String>,
-    newest: u64,
-) -> Value {
+fn replica_state(address: &str, id: Option<&str>, replica: &Result<ReplicaStatus, String>) -> Value {
     match replica {
         Err(why) => json!({ "address": address, "member": id, "error": why }),
         Ok(status) => json!({
@@ -113,7 +103,7 @@ fn replica_state(
             "role": role(status.role),
             "witness": status.is_witness,
             "decree": status.decree.to_string(),
-            "lag": newest - status.decree,
+            "lag": status.lag,
             "ballot": format!("{} of {}", status.ballot, status.ballot_of),
             "configuration": status.configuration,
             "version": status.version,
@@ -138,7 +128,8 @@ fn metrics_text(history: &History) -> String {
     let primary = gauge("primary", "1 if the replica says that it is primary");
     let stable = gauge("stable", "1 if the replica is primary or secondary");
     let decree = gauge("decree", "The newest decree that the replica has accepted");
-    let lag = gauge("lag_decrees", "The distance to the newest decree that any replica knows");
+    let lag =
+        gauge("lag_decrees", "The distance to the newest decree that any replica had at the previous poll");
     let ballot = gauge("ballot", "The number of its ballot");
     let configuration = gauge("configuration", "The number of its configuration");
     let version = gauge("protocol_version", "The protocol version that it speaks");
@@ -159,7 +150,7 @@ fn metrics_text(history: &History) -> String {
         set(&primary, (status.role == PRIMARY).into());
         set(&stable, (status.role == PRIMARY || status.role == super::history::SECONDARY).into());
         set(&decree, status.decree);
-        set(&lag, latest.newest() - status.decree);
+        set(&lag, status.lag);
         set(&ballot, status.ballot.into());
         set(&configuration, status.configuration.into());
         set(&version, status.version.into());
@@ -201,6 +192,7 @@ mod tests {
             member: "1".to_owned(),
             role: PRIMARY,
             decree: 1,
+            lag: 0,
             ballot: 1,
             ballot_of: "1".to_owned(),
             configuration: 1,

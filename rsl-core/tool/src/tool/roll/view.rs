@@ -104,7 +104,7 @@ impl View {
             match &latest.replicas[index] {
                 Err(why) => member.fault = Some(swap::silence(history, index, why)),
                 Ok(status) => {
-                    let lag = swap::lag(latest, status).or_else(|| swap::stall(history, index));
+                    let lag = swap::lag(status).or_else(|| swap::stall(history, index));
                     let is_heard = latest.answered().any(|other| other.followers.contains(&status.member));
                     member.leads = status.role == PRIMARY;
                     member.program = Some(Program { process: status.process, ..Program::default() });
