@@ -11,7 +11,7 @@ use rsl_core::types::{
     Ballot, Configuration, Decree, DirectoryId, MemberId, MemberSet, Node, ProtocolVersion, SetClaim, SetId,
     SetProposal,
 };
-use rsl_core_protocol::format::{CheckpointHeader, Identity, Record};
+use rsl_core_protocol::format::{CheckpointHeader, Identity, LOCK_FILE, PROGRESS_FILE, Progress, Record};
 use rsl_core_protocol::wire::{Header, Vote, VoteContent};
 use serde_json::Value;
 
@@ -75,6 +75,39 @@ fn damage_is_named() {
     let output = rsl(&["verify", "--json"], &dir.path().join("3.codex"));
     let value: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!((output.status.code(), &value["ok"]), (Some(1), &false.into()));
+}
+
+/// A running member's newest log ends at an incomplete record, unless a later one is known to be durable.
+#[test]
+fn a_write_in_progress_is_no_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).unwrap();
+    let expect = |code, words: &str| {
+        for command in ["inspect", "verify"] {
+            let output = rsl(&[command], dir.path());
+            let text = String::from_utf8(output.stdout).unwrap();
+            assert!(output.status.code() == Some(code) && text.contains(words), "{command}: {text}");
+        }
+    };
+    write("0.log", &[vote(0), vote(1)].concat());
+    write("2.log", &[vote(2), vec![0; 512], vote(4)].concat());
+    expect(1, "2.log at 512");
+
+    let lock = std::fs::File::create(dir.path().join(LOCK_FILE)).unwrap();
+    lock.lock().unwrap();
+    expect(0, "2.log is not checked beyond offset 512");
+    let mut progress = Progress::default();
+    progress.log = Some(Decree(2));
+    for (chosen, code, words) in [(3, 1, "2.log at 512"), (2, 0, "is in use")] {
+        progress.chosen = Decree(chosen);
+        write(PROGRESS_FILE, &progress.encode());
+        expect(code, words);
+    }
+
+    write("0.log", &[vote(0), vec![1; 512]].concat());
+    expect(1, "0.log at 512");
+    write("0.log", &vote(0));
+    expect(1, "the decrees 1 to 1 are missing");
 }
 
 /// What `inspect --json` says of a single file.

@@ -13,8 +13,9 @@ use serde_json::json;
 use crate::common::output;
 use crate::tool::archive;
 use crate::tool::inspect::dir::WorkingDir;
+use crate::tool::inspect::in_use::InUse;
 use crate::tool::inspect::restart::{Members, VOUCH, plan_start, refusal, shortfall};
-use crate::tool::inspect::survey::{Problems, ShowNothing, Surveyed, survey};
+use crate::tool::inspect::survey::{Problems, ShowNothing, Surveyed, survey_while};
 use crate::tool::inspect::{identity, store, write_problems};
 
 /// Check a log, a checkpoint, defunct.txt, a member directory or an archive, block checksums included.
@@ -24,6 +25,9 @@ use crate::tool::inspect::{identity, store, write_problems};
 /// Exit code 0: intact; 1: damaged, or a replica would not start or not vote on the directory, or it contains
 /// no replica files, or the file only points to a state on disk and so is no backup, with one line for each
 /// problem; 2: cannot be read.
+///
+/// While a member runs on the directory, its newest log is checked up to the record that may be being
+/// written. A note says so. Its journal is not checked, nor whether it would start and vote.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// A log or a checkpoint under any name, defunct.txt, a member directory, or an archive.
@@ -116,16 +120,22 @@ impl Args {
         if archive::is_archive(&self.path) {
             return archive::verify(&self.path, self.json, out);
         }
-        let survey = || survey(&self.path, &mut ShowNothing);
-        let ((surveyed, mut problems), prediction) = if self.path.is_dir() {
+        let in_use = InUse::at(&self.path);
+        let survey = || survey_while(in_use, &self.path, &mut ShowNothing);
+        let ((surveyed, mut problems), prediction) = if self.path.is_dir() && in_use.is_none() {
             predict_beside(&self.path, survey).map(|(surveyed, prediction)| (surveyed, Some(prediction)))?
         } else {
             (survey()?, None)
         };
         let mut identity = None;
-        let store_position = if let (Surveyed::Directory(dir), Some(prediction)) = (&surveyed, prediction) {
+        let store_position = if let Surveyed::Directory(dir) = &surveyed {
             identity = Some(identity::to_json(&IdentityAtStart::read(&ToolDisk::InPlace, &dir.path)));
-            check_start(dir, prediction, &mut problems)
+            if let Some(prediction) = prediction {
+                check_start(dir, prediction, &mut problems)
+            } else {
+                problems.lines.extend(dir.without_history());
+                dir.checkpoints.last().and_then(|decree| store::pointer_in(&dir.checkpoint(*decree)))
+            }
         } else {
             check_holds_state(&self.path, &mut problems)
         };
@@ -139,6 +149,9 @@ impl Args {
             }
             if let Some(position) = store_position {
                 value["store"] = store::to_json(position);
+            }
+            if problems.in_use.is_some() {
+                value["inUse"] = true.into();
             }
             if unchecked.is_some() {
                 value["unchecked"] = true.into();

@@ -4,9 +4,8 @@
 pub mod go_back;
 mod missed_changes;
 
-use std::fs;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -26,6 +25,7 @@ use self::missed_changes::{Missed, Others};
 use crate::common::output;
 use crate::tool::inspect::checkpoint::CheckpointView;
 use crate::tool::inspect::dir::WorkingDir;
+use crate::tool::inspect::in_use::is_in_use;
 use crate::tool::inspect::legacy::{LegacyRestart, Outcome};
 use crate::tool::inspect::log::{Entry, Found};
 use crate::tool::inspect::restart::{Members, Restart, VOUCH, refusal, shortfall};
@@ -307,25 +307,6 @@ fn explain_guard_file(dir: &WorkingDir, start: Option<&PlannedStart>) -> Option<
     }
 }
 
-/// Whether a process has the lock of this library or, where the system shows that, has a log open. A legacy
-/// program takes no lock.
-fn is_in_use(dir: &WorkingDir) -> bool {
-    let is_locked = |lock: fs::File| matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
-    if fs::File::open(dir.path.join(LOCK_FILE)).is_ok_and(is_locked) {
-        return true;
-    }
-    let Some(newest_log) = dir.logs.last() else { return false };
-    dir.log(*newest_log).canonicalize().is_ok_and(|log| is_open_in_any_process(&log))
-}
-
-/// Searches the file descriptors that `/proc` shows.
-fn is_open_in_any_process(file: &Path) -> bool {
-    let entries =
-        |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut descriptors = entries("/proc".into()).flat_map(|process| entries(process.join("fd")));
-    descriptors.any(|descriptor| fs::read_link(descriptor).is_ok_and(|target| target == file))
-}
-
 /// Says what becomes of the directory if its set has another identity by now. Only the other members can show
 /// that.
 fn identity_note(record: &DirectoryRecord) -> Option<String> {
@@ -573,7 +554,7 @@ mod tests {
         let row = |(reason, remedy)| format!("| {reason} | {remedy} |\n");
         let table: String = LegacyBarrier::KINDS.iter().map(|kind| row(kind.texts())).collect();
         let page =
-            fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/UPGRADING.md")).unwrap();
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/UPGRADING.md")).unwrap();
         assert!(
             page.contains(&format!("|---|---|\n{table}\n")),
             "docs/UPGRADING.md needs these rows:\n{table}"

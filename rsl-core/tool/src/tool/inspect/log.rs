@@ -176,21 +176,13 @@ impl LogWalker {
         self.ahead.read(&*self.file, range)
     }
 
-    /// Reports a problem only from the entry's own bytes, freshly read. What was read ahead may be older than
-    /// a record that a running member has written, or may reach into a bad sector.
-    fn confirmed_entry(&mut self) -> io::Result<Entry> {
-        let first = self.entry();
-        if first.as_ref().is_ok_and(|entry| entry.problem().is_none()) {
-            return first;
-        }
-        let ahead = std::mem::replace(&mut self.ahead, ReadAhead::up_to(0));
-        let second = self.entry()?;
-        // After an I/O error, every further read ahead would fail at the same sector.
-        if first.is_ok() {
-            let is_outdated = second.problem().is_none();
-            self.ahead = if is_outdated { ReadAhead::up_to(self.size) } else { ahead };
-        }
-        Ok(second)
+    /// Reports an error only from the entry's own bytes. A read ahead may reach into a bad sector, and every
+    /// further one would fail there too.
+    fn entry_before_bad_sector(&mut self) -> io::Result<Entry> {
+        self.entry().or_else(|_| {
+            self.ahead = ReadAhead::up_to(0);
+            self.entry()
+        })
     }
 
     fn entry(&mut self) -> io::Result<Entry> {
@@ -283,7 +275,7 @@ impl Iterator for LogWalker {
         if self.offset == self.size {
             return None;
         }
-        let entry = self.confirmed_entry();
+        let entry = self.entry_before_bad_sector();
         // An I/O error ends the iteration.
         self.offset = entry.as_ref().map_or(self.size, Entry::end);
         Some(entry)
@@ -352,7 +344,6 @@ pub fn kind(id: u16) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion};
@@ -364,14 +355,14 @@ mod tests {
     /// A file that counts its reads.
     #[derive(Default)]
     struct TestFile {
-        bytes: Mutex<Vec<u8>>,
+        bytes: Vec<u8>,
         bad_sector: Option<u64>,
         reads: AtomicU32,
     }
 
     impl ReadAt for TestFile {
         fn size(&self) -> io::Result<u64> {
-            self.bytes.lock().unwrap()[..].size()
+            self.bytes[..].size()
         }
 
         fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
@@ -379,7 +370,7 @@ mod tests {
             if self.bad_sector.is_some_and(|bad| (offset..offset + into.len() as u64).contains(&bad)) {
                 return Err(io::Error::other("a bad sector"));
             }
-            self.bytes.lock().unwrap()[..].read_at(offset, into)
+            self.bytes[..].read_at(offset, into)
         }
     }
 
@@ -399,7 +390,7 @@ mod tests {
         }
     }
 
-    /// A log of `count` records of one page each, and zeroes up to the length of 2,048.
+    /// A log of `count` records of one page each.
     fn log(count: u64) -> Vec<u8> {
         let mut bytes = Vec::new();
         for decree in (1..=count).map(Decree) {
@@ -407,7 +398,6 @@ mod tests {
             let vote = Vote::of_requests(header, [&b"request"[..]].into_iter()).unwrap();
             format::Record::Vote(vote).append_to(&mut bytes).unwrap();
         }
-        bytes.resize(2048 * PAGE_LEN, 0);
         bytes
     }
 
@@ -422,23 +412,15 @@ mod tests {
 
     #[test]
     fn a_log_of_short_records_takes_few_reads() {
-        let (file, entries) = walk(TestFile { bytes: log(2048).into(), ..TestFile::default() });
+        let (file, entries) = walk(TestFile { bytes: log(2048), ..TestFile::default() });
         assert_eq!(entries.filter(is_intact_record).count(), 2048);
         assert_eq!(file.reads.load(Ordering::Relaxed), 4);
     }
 
     #[test]
-    fn records_that_are_written_meanwhile_are_no_damage() {
-        let (file, mut entries) = walk(TestFile { bytes: log(1).into(), ..TestFile::default() });
-        assert!(is_intact_record(&entries.next().unwrap()));
-        *file.bytes.lock().unwrap() = log(3);
-        assert_eq!(entries.take_while(is_intact_record).count(), 2);
-    }
-
-    #[test]
     fn the_records_before_a_bad_sector_are_listed() {
         let bad_sector = Some(100 * PAGE);
-        let (_, entries) = walk(TestFile { bytes: log(2048).into(), bad_sector, ..TestFile::default() });
+        let (_, entries) = walk(TestFile { bytes: log(2048), bad_sector, ..TestFile::default() });
         let entries: Vec<_> = entries.collect();
         let (last, before) = entries.split_last().unwrap();
         assert_eq!(before.iter().filter(|entry| is_intact_record(entry)).count(), 100);

@@ -9,6 +9,7 @@
 //! | `store.rs` | checkpoints that only point to a state on disk |
 //! | `dir.rs` | names in a member directory |
 //! | `identity.rs` | the set and member that a directory belongs to |
+//! | `in_use.rs` | whether a member is using a directory |
 //! | `commands.rs` | the commands of a `Replicated` service, with their positions and times |
 //! | `survey.rs` | the scan of all files |
 //! | `json.rs`, `show_json.rs`, `show_text.rs` | JSON and text output |
@@ -21,6 +22,7 @@ mod commands;
 pub(crate) mod compressed;
 pub mod dir;
 pub mod identity;
+pub(crate) mod in_use;
 mod json;
 pub mod legacy;
 pub mod log;
@@ -38,6 +40,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rsl_core::types::MemberSet;
 use rsl_core_protocol::format::IDENTITY_FILE;
+use rsl_core_storage::{IdentityAtStart, ToolDisk};
 use serde_json::json;
 
 use crate::common::member::Member;
@@ -55,7 +58,8 @@ use survey::{Problems, Surveyed, survey};
 /// Lists every record with offset, type, decree, ballot and checksum, and every checkpoint with members and
 /// blocks. For a directory it also predicts a restart with this library and with a legacy replica. Nothing is
 /// written. Exit code 0: intact; 1: damaged, or a restart with this library would fail, or the directory
-/// contains no replica files; 2: cannot be read.
+/// contains no replica files; 2: cannot be read. While a member runs on the directory, its newest log is
+/// listed up to the record that may be being written, and no restart is predicted.
 ///
 /// For an archive it lists the bases, the spans that can be restored, and the gaps. It reads little more than
 /// the headers, so only `rsl verify` finds all damage.
@@ -138,12 +142,18 @@ pub fn inspect_json<W: Write>(path: &Path, members: &Members, out: W) -> io::Res
     if problems.more > 0 {
         trailing_fields.insert("moreProblems".into(), problems.more.into());
     }
+    if problems.in_use.is_some() {
+        trailing_fields.insert("inUse".into(), true.into());
+    }
     let mut is_intact = problems.is_empty();
     if let Surveyed::Directory(dir) = &surveyed {
-        let restart = Restart::of(dir, members)?;
-        is_intact &= restart.succeeds();
-        trailing_fields.insert("identity".into(), identity::to_json(&restart.identity));
-        trailing_fields.insert("restart".into(), restart.json());
+        let identity = IdentityAtStart::read(&ToolDisk::InPlace, &dir.path);
+        trailing_fields.insert("identity".into(), identity::to_json(&identity));
+        if problems.in_use.is_none() {
+            let restart = Restart::of(dir, members)?;
+            is_intact &= restart.succeeds();
+            trailing_fields.insert("restart".into(), restart.json());
+        }
     }
     Ok((is_intact, show.finish(&trailing_fields)?))
 }
@@ -165,20 +175,25 @@ pub fn inspect_text<W: Write>(path: &Path, members: &Members, out: W) -> io::Res
             writeln!(out, "other names: {}", dir.others.join(", "))?;
             writeln!(out)?;
         }
-        let restart = Restart::of(dir, members)?;
-        is_intact &= restart.succeeds();
         writeln!(out, "{IDENTITY_FILE}")?;
-        identity::write_text(&restart.identity, &dir.path, &mut out)?;
-        // Bypass the one-line writer: `restart` prints several lines and escapes each itself.
-        writeln!(out.0, "restart\n{restart}")?;
+        identity::write_text(&IdentityAtStart::read(&ToolDisk::InPlace, &dir.path), &dir.path, &mut out)?;
+        if problems.in_use.is_none() {
+            let restart = Restart::of(dir, members)?;
+            is_intact &= restart.succeeds();
+            // Bypass the one-line writer: `restart` prints several lines and escapes each itself.
+            writeln!(out.0, "restart\n{restart}")?;
+        }
     }
     write_problems(&problems, &mut out)?;
     out.flush()?;
     Ok(is_intact)
 }
 
-/// One line for each problem.
+/// One line for each problem, after one that says what has not been checked.
 pub(crate) fn write_problems(problems: &Problems, out: &mut impl Write) -> io::Result<()> {
+    if let Some(note) = &problems.in_use {
+        writeln!(out, "note: {note}")?;
+    }
     for line in &problems.lines {
         writeln!(out, "! {line}")?;
     }

@@ -6,17 +6,19 @@ use std::io;
 use std::path::Path;
 
 use rsl_core::types::{Decree, ProtocolVersion};
-use rsl_core_protocol::format::{DEFUNCT_FILE, IDENTITY_FILE, TEMP_DIRECTORY, decode_defunct};
+use rsl_core_protocol::format::{DEFUNCT_FILE, IDENTITY_FILE, RecordId, TEMP_DIRECTORY, decode_defunct};
 use rsl_core_storage::tools::journal_problem;
 use rsl_core_storage::{CheckpointReader, IdentityAtStart, ToolDisk};
 
 use super::checkpoint::{Checkpoint, CheckpointView};
 use super::dir::{Kind, WorkingDir};
 use super::identity;
+use super::in_use::{InUse, directory_of};
 use super::log::{Entry, Found, LogWalker};
 
 /// The maximum number of problems kept. Further ones are only counted.
 const MAX_PROBLEMS: usize = 1000;
+const IN_USE: &str = "the directory is in use";
 
 /// Receives what a survey finds, in order.
 pub trait Show {
@@ -84,6 +86,8 @@ pub struct Problems {
     pub lines: Vec<String>,
     /// The number of further problems that were not kept.
     pub more: u64,
+    /// What has not been checked, if a running member may be writing it. That is no problem by itself.
+    pub in_use: Option<String>,
 }
 
 impl Problems {
@@ -189,7 +193,7 @@ fn number_in(path: &Path) -> Option<u64> {
 
 /// Whether a replica would read the file, and take its name for a decree. Elsewhere the number may be a date.
 fn is_in_working_directory(path: &Path) -> bool {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let parent = directory_of(path);
     WorkingDir::open(parent)
         .is_ok_and(|dir| !dir.logs.is_empty() || dir.temp.is_some() || parent.join(IDENTITY_FILE).exists())
 }
@@ -199,63 +203,144 @@ fn is_in_working_directory(path: &Path) -> bool {
 /// # Errors
 /// When a file cannot be read or is not a replica's file, or writing the output fails.
 pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problems)> {
-    let mut problems = Problems::default();
-    if metadata_of(path)?.is_dir() {
-        let dir = WorkingDir::open(path)?;
-        if let Some(line) = identity::damage(&IdentityAtStart::read(&ToolDisk::InPlace, path)) {
-            problems.add(line);
-        }
-        if let Some(line) = rsl_core_storage::difference(&ToolDisk::InPlace, path) {
-            problems.add(line);
-        }
-        if let Some(line) = journal_problem(&ToolDisk::InPlace, path) {
-            problems.add(line);
-        }
-        for (kind, file) in dir.files() {
-            // An unreadable file must not stop the survey of the others.
-            match fs::File::open(&file) {
-                Ok(_) => survey_file(kind, &file, number_in(&file), show, &mut problems)?,
-                Err(error) => {
-                    let name = file.file_name().unwrap_or_default().display();
-                    problems.add(format!("{name}: {error}"));
-                }
-            }
-        }
-        if let Some(names) = &dir.temp {
-            show.temp(&format!("{TEMP_DIRECTORY}/"), names)?;
-        }
-        return Ok((Surveyed::Directory(dir), problems));
-    }
-    let kind = kind_of(path)?;
-    let decree = if is_in_working_directory(path) { number_in(path) } else { None };
-    survey_file(kind, path, decree, show, &mut problems)?;
-    Ok((Surveyed::File, problems))
+    survey_while(InUse::at(path), path, show)
 }
 
-/// `decree` is the one that a checkpoint must have.
+/// Like [`survey`], for a caller that has looked whether `path` is in use.
+pub(crate) fn survey_while(
+    in_use: Option<InUse>,
+    path: &Path,
+    show: &mut dyn Show,
+) -> io::Result<(Surveyed, Problems)> {
+    let mut problems = Problems::default();
+    if !metadata_of(path)?.is_dir() {
+        let kind = kind_of(path)?;
+        let decree = if is_in_working_directory(path) { number_in(path) } else { None };
+        let is_newest =
+            || WorkingDir::open(directory_of(path)).is_ok_and(|dir| dir.logs.last().copied() == decree);
+        let writer = in_use.map(|in_use| Writer { in_use, is_newest: decree.is_some() && is_newest() });
+        survey_file(kind, path, decree, writer, show, &mut problems)?;
+        return Ok((Surveyed::File, problems));
+    }
+
+    let dir = WorkingDir::open(path)?;
+    if let Some(line) = identity::damage(&IdentityAtStart::read(&ToolDisk::InPlace, path)) {
+        problems.add(line);
+    }
+    if let Some(line) = rsl_core_storage::difference(&ToolDisk::InPlace, path) {
+        problems.add(line);
+    }
+    if in_use.is_none()
+        && let Some(line) = journal_problem(&ToolDisk::InPlace, path)
+    {
+        problems.add(line);
+    }
+    // The decree that the newest checkpoint and the logs so far reach. Unknown after a log that was not read.
+    let checkpointed = dir.checkpoints.last().copied().unwrap_or(0);
+    let mut reached = Some(checkpointed);
+    for (kind, file) in dir.files() {
+        let name = file.file_name().unwrap_or_default().display();
+        let decree = number_in(&file);
+        // For a directory at rest, the prediction of its start finds such a gap.
+        if in_use.is_some()
+            && kind == Kind::Log
+            && let Some((last, first)) = reached.take().zip(decree)
+            && first.saturating_sub(1) > last
+        {
+            problems.add(format!("{name}: the decrees {} to {} are missing before it", last + 1, first - 1));
+        }
+
+        let writer = in_use.map(|in_use| Writer { in_use, is_newest: dir.logs.last().copied() == decree });
+        let known_problems = (problems.lines.len(), problems.more);
+        // An unreadable file must not stop the survey of the others.
+        let surveyed = match fs::File::open(&file) {
+            Ok(_) => survey_file(kind, &file, decree, writer, show, &mut problems),
+            Err(error) => {
+                problems.add(format!("{name}: {error}"));
+                Ok(None)
+            }
+        };
+        if in_use.is_some() && fs::symlink_metadata(&file).is_err() {
+            // The member has deleted it meanwhile, so a newer checkpoint exists.
+            problems.lines.truncate(known_problems.0);
+            problems.more = known_problems.1;
+        } else if let Some(highest) = surveyed? {
+            reached = Some(highest.max(checkpointed));
+        }
+    }
+    if let Some(names) = &dir.temp {
+        show.temp(&format!("{TEMP_DIRECTORY}/"), names)?;
+    }
+    if in_use.is_some() {
+        let note = problems.in_use.get_or_insert_with(|| IN_USE.to_owned());
+        note.push_str(". No start is predicted, and no journal is checked: stop the member for that");
+    }
+    Ok((Surveyed::Directory(dir), problems))
+}
+
+/// The running member that a file belongs to.
+#[derive(Clone, Copy)]
+struct Writer {
+    in_use: InUse,
+    /// If the file is a log, whether the member appends to it.
+    is_newest: bool,
+}
+
+/// Returns the highest decree of the log's intact votes, or the one before its name if it has none. The log
+/// that a member appends to ends at its first incomplete record beyond what is known to be durable.
+fn survey_log(
+    path: &Path,
+    name: &str,
+    writer: Option<Writer>,
+    show: &mut dyn Show,
+    problems: &mut Problems,
+) -> io::Result<u64> {
+    let first = number_in(path).unwrap_or(0);
+    let appender = writer.filter(|writer| writer.is_newest);
+    let mut highest = first.saturating_sub(1);
+    let mut end = 0;
+    let walker = LogWalker::open(path)?;
+    show.log(name, walker.size())?;
+    for entry in walker {
+        let entry = match entry {
+            // A member cuts off the zeroes of a log when it begins the next one.
+            Err(error) if writer.is_some() && error.kind() == io::ErrorKind::UnexpectedEof => break,
+            entry => entry?,
+        };
+        if let Some(problem) = entry.problem() {
+            if appender.is_some_and(|appender| !appender.in_use.is_durable_after(first, highest)) {
+                break;
+            }
+            if is_damage(&entry) {
+                problems.add(format!("{name} at {}: {problem}", entry.offset));
+            }
+        } else if let Found::Record(record) = &entry.found
+            && RecordId::of(record.raw.id) == Some(RecordId::Vote)
+        {
+            highest = highest.max(record.raw.header.decree.0);
+        }
+        show.entry(&entry)?;
+        end = entry.end();
+    }
+    if appender.is_some() {
+        problems.in_use = Some(format!("{IN_USE}, so {name} is not checked beyond offset {end}"));
+    }
+    show.log_end()?;
+    Ok(highest)
+}
+
+/// `decree` is the one that a checkpoint must have. For a log, returns the result of [`survey_log`].
 fn survey_file(
     kind: Kind,
     path: &Path,
     decree: Option<u64>,
+    writer: Option<Writer>,
     show: &mut dyn Show,
     problems: &mut Problems,
-) -> io::Result<()> {
+) -> io::Result<Option<u64>> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     match kind {
-        Kind::Log => {
-            let walker = LogWalker::open(path)?;
-            show.log(&name, walker.size())?;
-            for entry in walker {
-                let entry = entry?;
-                show.entry(&entry)?;
-                if is_damage(&entry)
-                    && let Some(problem) = entry.problem()
-                {
-                    problems.add(format!("{name} at {}: {problem}", entry.offset));
-                }
-            }
-            show.log_end()
-        }
+        Kind::Log => return survey_log(path, &name, writer, show, problems).map(Some),
         Kind::Checkpoint => {
             let mut view = CheckpointView::read(path, decree)?;
             // A checkpoint that a replica would skip counts as damaged, even if every field is
@@ -270,16 +355,17 @@ fn survey_file(
             for problem in &view.problems {
                 problems.add(format!("{name}: {problem}"));
             }
-            show.checkpoint(&name, &view)
+            show.checkpoint(&name, &view)?;
         }
         Kind::Defunct => {
             let bytes = fs::read(path)?;
             if bytes.len() != 4 {
                 problems.add(format!("{name}: {} bytes where there should be 4", bytes.len()));
             }
-            show.defunct(&name, &bytes, decode_defunct(&bytes))
+            show.defunct(&name, &bytes, decode_defunct(&bytes))?;
         }
     }
+    Ok(None)
 }
 
 /// Whether a problem with this entry counts as damage. Zero pages at the end do not: they are
