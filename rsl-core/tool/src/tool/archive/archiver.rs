@@ -30,7 +30,8 @@ const IDENTITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// An obstacle is reported when it has lasted this long, and again after the second time.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 const REPORT_EVERY: Duration = Duration::from_secs(60);
-/// How long `--once` waits for the log to reach a base that it has copied. That covers the next status round.
+/// How long `--once` waits for the log to move towards a base that it has copied. That covers the next status
+/// round.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a stopping archiver waits for the copy of a base to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -188,6 +189,17 @@ fn another_set(address: &str, found: SetId, archived: SetId) -> String {
     )
 }
 
+/// Whether the log has moved towards what `--once` waits for: the `target` that it has yet to reach, or the
+/// newest `base`.
+fn is_progress(
+    from: Option<Decree>,
+    to: Option<Decree>,
+    target: Option<Decree>,
+    base: Option<Decree>,
+) -> bool {
+    to != from && from < target.max(base)
+}
+
 /// Reports one thing that the archiver waits for, unless it passes quickly.
 struct Obstacle {
     patience: Duration,
@@ -303,7 +315,9 @@ impl Archiver<'_> {
                 // The entries that the set adds during the run are no progress towards its end.
                 first_target = first_target.or((!view.members.is_empty()).then_some(view.target));
                 let target = first_target.max(self.goal.as_ref().map(|goal| goal.target));
-                let has_advanced = !had_reached && moved.0 < target && self.store.position() != moved.0;
+                let base = self.store.bases().last().map(|base| base.decree);
+                let has_advanced =
+                    is_progress(moved.0, self.store.position(), target.filter(|_| !had_reached), base);
                 if self.bases.is_working() || has_advanced {
                     moved = (self.store.position(), Instant::now());
                 }
@@ -443,5 +457,19 @@ impl Archiver<'_> {
                 Err(again) => error = again,
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn once_waits_while_the_log_moves_towards_a_new_base() {
+        let at = |decree| Some(Decree(decree));
+        assert!(is_progress(at(5), at(6), None, at(9)));
+        assert!(is_progress(at(5), at(6), at(9), at(2)));
+        assert!(!is_progress(at(5), at(5), None, at(9)), "the log stands still");
+        assert!(!is_progress(at(9), at(10), None, at(9)), "a busy set must not prolong the run");
     }
 }
