@@ -455,7 +455,7 @@ impl OsDisk {
     }
 }
 
-/// Locks a file. Waits as long as the system may need to release the lock of a process that has ended.
+/// Locks a file. Waits out a holder that only looks, and the lock of a process that has just ended.
 pub(super) fn try_lock_patiently(file: &File) -> Result<(), TryLockError> {
     patiently(|| file.try_lock())
 }

@@ -9,10 +9,10 @@ use std::time::Duration;
 #[cfg(windows)]
 pub(super) use crate::windows::sharing::{briefly, open, open_lock, remove, rename};
 
-/// The maximum time to wait for a directory lock. It is zero on Unix, which releases a lock as soon as the
-/// process that holds it ends.
+/// The maximum time to wait for a directory lock. A tool that only reads holds it for an instant, to see
+/// whether a member runs, and must not fail that member's start.
 #[cfg(unix)]
-pub(super) const LOCK_TIMEOUT: Duration = Duration::ZERO;
+pub(super) const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The maximum time to wait for a lock. Windows may take a while to release the locks of a process that has
 /// ended, and a restarted replica must be able to lock its directory.

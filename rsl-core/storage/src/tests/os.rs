@@ -280,10 +280,25 @@ fn a_lock_ends_although_children_are_started() {
                 }
             });
         }
-        let refused = (0..2000).filter(|_| OsDisk.lock(scratch.path()).is_err()).count();
+        // A second `lock` would wait, and so hide a late release.
+        let is_released_at_once = |_: &u32| {
+            let is_taken = OsDisk.lock(scratch.path()).is_ok();
+            let probe = std::fs::File::open(scratch.path().join(crate::format::LOCK_FILE));
+            is_taken && probe.is_ok_and(|probe| probe.try_lock().is_ok() && probe.unlock().is_ok())
+        };
+        let released = (0..2000).filter(is_released_at_once).count();
         stop.store(true, Ordering::Relaxed);
-        assert_eq!(refused, 0);
+        assert_eq!(released, 2000);
     });
+}
+
+/// `rsl verify` takes the lock for an instant, to see whether a member runs [DEC-26].
+#[test]
+fn a_lock_that_is_held_for_an_instant_fails_no_start() {
+    let tries = std::cell::Cell::new(0);
+    let try_lock =
+        || if tries.replace(tries.get() + 1) == 0 { Err(std::fs::TryLockError::WouldBlock) } else { Ok(()) };
+    assert!(crate::os::patiently(try_lock).is_ok());
 }
 
 /// Writes past the cache and through it share blocks, which a reader has cached in between. Direct I/O
