@@ -14,6 +14,7 @@ use rsl_core_storage::tools::{journal_problem, read_chosen, without_history};
 use rsl_core_storage::{CheckpointReader, Disk, Listing, ToolDisk};
 use serde_json::{Value, json};
 
+use super::in_use::InUse;
 use super::json::add_hex_for_large_numbers;
 use crate::common::text_input::Moment;
 use crate::tool::archive;
@@ -192,6 +193,14 @@ fn read_votes(
     let before_logs = listing.logs.iter().map(|first| Decree(first.0.saturating_sub(1)));
     let start_points = before_logs.clone().chain(listing.checkpoints.iter().copied());
 
+    // The newest log of a running member may end in a write that is in progress.
+    let in_use = InUse::at(dir);
+    let newest_log = listing.logs.last().map_or(0, |log| log.0);
+    let is_being_written = |last: Decree| {
+        in_use
+            .is_some_and(|it| last.next().0 >= newest_log && !it.is_durable_after(newest_log, last.next().0))
+    };
+
     let mut next_start = before_logs.min();
     while let Some(start) = next_start {
         let end = read_chosen(&disk, dir, start, *selected.end(), &mut |vote| visit(vote, Proof::Chosen));
@@ -200,7 +209,7 @@ fn read_votes(
                 visit(vote, Proof::Unproved);
             }
             // The logs end within the selection, so the missing votes may be in a journal.
-            if end.last < *selected.end() {
+            if end.last < *selected.end() && in_use.is_none() {
                 problems.extend(journal_problem(&ToolDisk::InPlace, dir));
             }
             break;
@@ -213,6 +222,7 @@ fn read_votes(
             Some(next) => {
                 problems.push(format!("decrees {} to {next} are not listed: {problem}", end.last.next()))
             }
+            None if is_being_written(end.last) => {}
             None => problems.push(format!("no decree after {} is listed: {problem}", end.last)),
         }
     }
