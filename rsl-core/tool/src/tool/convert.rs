@@ -134,7 +134,7 @@ impl Args {
         // Leaving the journal loads no state.
         let is_reference_host = !self.leave_journal && is_host_directory(&WorkingDir::open(&self.dir)?)?;
         let mut plan = ConversionPlan::default();
-        plan.problems.extend(self.problem_with_witness(&conversion)?);
+        plan.problems.extend(self.problem_with_witness(&conversion));
         if plan.problems.is_empty() {
             plan =
                 tools::convert(&conversion, self.dry_run, &mut |state| is_usable(state, is_reference_host))?;
@@ -144,12 +144,12 @@ impl Args {
         Ok(ok)
     }
 
-    fn problem_with_witness(&self, conversion: &Conversion<'_>) -> io::Result<Option<String>> {
-        let listing = Listing::read(&ToolDisk::InPlace, &self.dir)?;
-        let Some(&decree) = listing.checkpoints.last() else { return Ok(None) };
+    fn problem_with_witness(&self, conversion: &Conversion<'_>) -> Option<String> {
+        // The conversion reports a directory that cannot be listed, in the words of a start.
+        let decree = *Listing::read(&ToolDisk::InPlace, &self.dir).ok()?.checkpoints.last()?;
         let newest = self.dir.join(FileName::Checkpoint(decree).to_string());
         let lists = conversion.members.iter().chain(conversion.log_members.iter().map(|(_, nodes)| nodes));
-        Ok(check_witnesses(lists.flatten(), || rules_out_witness(&newest)).err())
+        check_witnesses(lists.flatten(), || rules_out_witness(&newest)).err()
     }
 
     fn report(&self, plan: &ConversionPlan, written: bool, out: &mut impl Write) -> io::Result<()> {
