@@ -172,6 +172,11 @@ impl Claims {
         self.insert(cx, (member, subject), backoff);
     }
 
+    /// Whether the reports of `member` about `subject` were last ignored because of a [`pause`](Self::pause).
+    pub(super) fn is_paused(&self, cx: &Context, member: MemberId, subject: Subject) -> bool {
+        self.remembered_backoff(cx, member, subject).is_some_and(|backoff| backoff.count == 0)
+    }
+
     fn insert(&mut self, cx: &Context, key: (MemberId, Subject), backoff: Backoff) {
         let is_member = |(other, _)| cx.peers.contains_key(&other);
         cx.settings.limits.make_room(&mut self.backoffs, key, is_member, |backoff| backoff.until);

@@ -57,8 +57,12 @@ impl Learner {
             };
             // Ignore these members for a while, and choose again from the others [HARD-391].
             for answer in unusable {
-                let claim = Claim::Position(answer.newest.position);
-                claims.back_off(cx, out, answer.member, Subject::Position, claim);
+                if claims.is_paused(cx, answer.member, Subject::Checkpoint) {
+                    claims.pause(cx, answer.member, Subject::Position);
+                } else {
+                    let claim = Claim::Position(answer.newest.position);
+                    claims.back_off(cx, out, answer.member, Subject::Position, claim);
+                }
             }
         }
     }

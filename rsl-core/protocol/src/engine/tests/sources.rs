@@ -356,7 +356,8 @@ fn an_empty_member_tries_the_checkpoint_of_its_inviter_before_the_whole_log() {
 fn a_member_that_is_cut_off_from_a_working_primary_saves_without_a_turn() {
     for (last_received_ago, saves) in [(0, true), (60_000, false)] {
         let (settings, held) = (Parameters { saves_in_turn: true, ..settings(1) }, at(5, 2, 2));
-        let pause = settings.election_delay.max(Duration::from_secs(5));
+        // The engine adds a random part to the election delay.
+        let pause = settings.election_delay * 2;
         let mut replica = TestReplica::new(settings, recovered(&configuration(1..=3), held, held.ballot), 1);
         replica.command(Command::InstallCheckpoint(CheckpointInfo { decree: Decree(2), size: 500 }));
         replica.give(vec![Event::SaveCheckpoint(Decree(6))]);
@@ -388,7 +389,12 @@ fn a_full_disk_does_not_count_against_the_source() {
         for _ in 0..5 {
             let (id, ..) = offer(&mut replica, 2, 16).or_else(|| fetch_after_wait(&mut replica)).unwrap();
             replica.give(vec![Event::FetchEnded { fetch: id, outcome }]);
-            replica.wait(settings(1).election_delay);
+            // The source keeps answering while it is ignored.
+            for _ in 0..5 {
+                replica.wait(Duration::from_millis(if blames { 0 } else { 1_100 }));
+                assert_eq!(offer(&mut replica, 2, 16), None);
+            }
+            replica.wait(settings(1).election_delay * 2);
         }
         assert_eq!(replica.reports.iter().any(|report| matches!(report, Report::Unproved { .. })), blames);
     }
