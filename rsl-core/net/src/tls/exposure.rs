@@ -40,7 +40,7 @@ fn exposure(settings: &Settings) -> Option<String> {
     let path = files.find(|path| is_readable_by_all(path) && !is_mounted_into_container(path))?;
     Some(format!(
         "every user of this machine can read {path:?}, and so all data of the set. Give the file to the user or the \
-         group of the service, and run `chmod o-rwx {path:?}`. In a container, you may mount it read-only instead"
+         group of the service, and run `chmod o-rwx` on it. In a container, you may mount it read-only instead"
     ))
 }
 
