@@ -212,11 +212,26 @@ impl TakeStateArgs {
         }
         set.contact(id)?.command(&Request::TakeState(from))?;
         set.wait(set.timeout, |set| Ok(poll_repair(set, id)))?;
+        renew_witnesses(set, id).map_err(|why| {
+            format!("member {id} has the state of member {from}, but {why}. Repeat the command")
+        })?;
         let text = escaped(format_args!(
             "member {id} has the state of member {from}; `rsl check` compares all members"
         ));
         Ok(Done::new(text, json!({ "member": id.to_string(), "from": from.to_string() })))
     }
+}
+
+/// Tells each witness to copy a checkpoint from after the repair of `repaired`. An empty member could
+/// otherwise replay the witness's log into the state that was given up [XFER-62].
+fn renew_witnesses(set: &Set, repaired: MemberId) -> Result<(), String> {
+    for witness in set.members.nodes.iter().map(|node| node.id).filter(|id| set.members.is_witness(*id)) {
+        let request = Request::CopyCheckpoint(set.contact(repaired)?.description.checkpoint);
+        set.contact(witness)
+            .and_then(|contact| contact.command(&request))
+            .map_err(|why| format!("the witness {witness} was not told to copy it: {why}"))?;
+    }
+    Ok(())
 }
 
 /// Checks whether the repair of member `id` has ended.
