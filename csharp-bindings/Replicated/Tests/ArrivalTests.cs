@@ -12,6 +12,8 @@ namespace Tests;
 
 static partial class ArrivalTests
 {
+    static readonly JsonSerializerOptions WithFields = new() { IncludeFields = true };
+
     [Test]
     static async Task ACommandThatWouldChangeIsRefusedWithItsPathAndItsCure()
     {
@@ -42,9 +44,8 @@ static partial class ArrivalTests
     {
         const string Json = """{"Value":{"tea":{"Item1":1,"Item2":2}}} """;
         Dictionary<string, object> loose = new() { ["tea"] = (1, 2) };
-        JsonSerializerOptions options = new() { IncludeFields = true };
         Equal(Json, await Logged(() => new Function<Unchecked, long>(_ => 0), new Unchecked(loose)));
-        Equal(Json, await Logged(() => new Function<Box<object>, long>(_ => 0), new Box<object>(JsonSerializer.SerializeToElement(loose, options))));
+        Equal(Json, await Logged(() => new Function<Box<object>, long>(_ => 0), new Box<object>(JsonSerializer.SerializeToElement(loose, WithFields))));
     }
 
     [Test]
