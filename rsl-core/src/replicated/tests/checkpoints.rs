@@ -144,7 +144,7 @@ async fn a_member_that_sends_its_state_without_a_snapshot_does_not_hang() {
     assert!(!shared.stored.is_paused_by_sender());
     drop(hanging);
     is_sending.recv().unwrap();
-    set.member(leader).write(&"a=2".to_owned()).await.unwrap();
+    set.member(leader).write_anywhere(&"a=2".to_owned(), TEST_TIMEOUT).await.unwrap();
     until(|| {
         // The loop measures the lag only when somebody asks for the metrics.
         shared.runtime.resources.replicas.read_within(Duration::from_secs(1));
