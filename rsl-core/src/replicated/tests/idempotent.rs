@@ -49,6 +49,8 @@ where
         } else if step == 180 {
             let follower = (set.leader().await + 2) % 3;
             set.wipe(follower).await;
+            // A member refuses writes while it copies a state.
+            set.member(follower).ready().await.unwrap();
         }
         let member = set.member(below(3));
         let any_request = REQUESTS[below(REQUESTS.len())];

@@ -23,6 +23,7 @@ async fn a_key_is_applied_once_through_a_fail_over_and_a_copy() {
     while set.member(set.leader().await).checkpoint().await.is_err() {}
     set.wipe(0).await;
     let member = set.member(0);
+    member.ready().await.unwrap();
     assert_eq!(keyed(member, "first", "a=1").await.unwrap(), "0");
     assert!(matches!(keyed(member, "first", "a=2").await, Err(WriteError::OtherCommand)));
 
