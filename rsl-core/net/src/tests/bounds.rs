@@ -34,7 +34,7 @@ fn binding_is_retried() {
 #[test]
 fn the_backlog_is_long() {
     let mut host = Host::start(ip(32));
-    let address = host.address().into();
+    let address = host.address();
     // Non-members may not open this many connections.
     host.net.set_peers(1, &[node(2, SocketAddr::new(ip(1), 1))]);
     let connect = |_| TcpStream::connect_timeout(&address, TEST_TIMEOUT).unwrap();
