@@ -13,19 +13,12 @@ builder.Services.AddReplicated<Store>(builder.Configuration.GetSection("Rsl"));
 var app = builder.Build();
 var store = app.Services.GetRequiredService<IReplicated<Store>>();
 
-// 503 asks for a repeat, 422 refuses one, and 504 says that the write may have been applied. So does 409, but
-// a repeat cannot tell more.
+// 503 asks for a repeat, and 422 refuses one. After 504 or 409 the write may have been applied, and after 409 no repeat can tell.
 app.UseExceptionHandler(new ExceptionHandlerOptions
 {
     StatusCodeSelector = error => error is BadHttpRequestException bad ? bad.StatusCode
-        : error is not ReplicatedException known ? 500
-        : known.Advice switch
-        {
-            Advice.Retry => 503,
-            Advice.RetryIfIdempotent => 504,
-            Advice.Refused => known.Failure == Failure.Stopped ? 503 : 422,
-            _ => 409,
-        },
+        : error is not ReplicatedException known ? 500 : known is { Advice: Advice.Refused, Failure: Failure.Stopped } ? 503
+        : known.Advice switch { Advice.Retry => 503, Advice.RetryIfIdempotent => 504, Advice.Refused => 422, _ => 409 },
     ExceptionHandler = context =>
     {
         // A repeat at once would add to the overload.
