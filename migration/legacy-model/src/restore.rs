@@ -297,13 +297,7 @@ impl Replica<'_> {
             relearn: None,
             logs,
         };
-        Ok(Restored {
-            recovered,
-            log,
-            notes: Vec::new(),
-            saving_refused: self.saving_refused,
-            has_new_checkpoint: false,
-        })
+        Ok(Restored { recovered, log, notes: Vec::new(), saving_refused: self.saving_refused })
     }
 
     /// How much later the newest log was modified than the checkpoint, or than the first replayed log if

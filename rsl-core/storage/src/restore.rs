@@ -106,9 +106,6 @@ pub struct Restored {
     pub notes: Vec<Note>,
     /// Whether the application declined to save during the replay. Automatic saving is then off [XFER-46].
     pub saving_refused: bool,
-    /// Whether the start has continued from a checkpoint beyond its logs, as after a copy, and has skipped no
-    /// newer one. Older files may then be obsolete [XFER-42].
-    pub has_new_checkpoint: bool,
 }
 
 impl Restored {
@@ -240,8 +237,6 @@ fn restore_with(
         directory.finish_relearning().map_err(failed)?;
     }
 
-    let has_skipped = replay.notes.iter().any(|note| matches!(note, Note::CheckpointSkipped { .. }));
-    let has_new_checkpoint = replay.is_checkpoint_ahead && !has_skipped;
     let recovered = Recovered {
         accepted: replay.accepted,
         promised: replay.promised,
@@ -254,13 +249,7 @@ fn restore_with(
         checkpoint_lag,
         logs: log.index().files(),
     };
-    Ok(Restored {
-        recovered,
-        log,
-        notes: replay.notes,
-        saving_refused: replay.saving_refused,
-        has_new_checkpoint,
-    })
+    Ok(Restored { recovered, log, notes: replay.notes, saving_refused: replay.saving_refused })
 }
 
 /// Reads the promise file. A damaged file may have held any promise, or a record of data loss. So if the

@@ -230,7 +230,7 @@ impl Start<'_> {
         let votes = restored.unpassed_votes()?;
         let last_passed = restored.last_passed_vote()?;
         let progress = directory.progress().map_err(StartError::Progress)?;
-        let Restored { recovered, mut log, notes, saving_refused, has_new_checkpoint } = restored;
+        let Restored { recovered, mut log, notes, saving_refused } = restored;
         let journal = match journal {
             Some(journal) => {
                 let key = directory::note_journal(&*journal, &directory, &mut log, random)?;
@@ -261,10 +261,6 @@ impl Start<'_> {
         let founding_signs = files.first_founding_signs(nearby_history.as_deref());
         files.keep_way_back(rollback_version);
         files.find_way_back();
-        // The engine stops after it has copied a checkpoint to catch up, and so orders no clean-up [XFER-42].
-        if has_new_checkpoint {
-            files.clean_up();
-        }
         let extra_bytes = 0;
         files.make_room(extra_bytes);
         Ok(Started {

@@ -2,7 +2,6 @@
 
 mod answers;
 mod contract;
-mod copies;
 mod exclusion;
 mod execution;
 mod failing_application;
