@@ -1,6 +1,6 @@
 //! A secret or a private key that every user of the machine can read [TLS-42].
 //!
-//! A member does not start with one. A running member goes on following its files and raises an alert, since
+//! A member does not start with one. A running member keeps following its files and raises an alert, since
 //! a refusal would hide nothing, and could keep a withdrawn secret in use.
 
 use std::path::Path;
